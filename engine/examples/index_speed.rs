@@ -54,7 +54,11 @@ async fn measure_all(runtime: &GlommioRuntime, path: &Path, keys: u64, memory_by
     // Room for the objects, and for what is written of the index again and again.
     let length = BlockCount((4 << 18) + keys / 2);
     let storage = DirectStorage::create(runtime, path, length).await.expect("the file can be made");
-    let map = SetMap { epoch: EPOCH, drives: vec![Member { drive: DriveId(1), voting: true }] };
+    let map = SetMap {
+        epoch: EPOCH,
+        generation: 0,
+        drives: vec![Member { drive: DriveId(1), voting: true }],
+    };
     let format = Format {
         drive: DriveId(1),
         deployment: DeploymentId(1),

@@ -79,7 +79,7 @@ fn key() -> Key {
 
 fn map() -> SetMap {
     let drives = [7, 8].map(|drive| Member { drive: DriveId(drive), voting: drive == 7 });
-    SetMap { epoch: Epoch(3), drives: drives.to_vec() }
+    SetMap { epoch: Epoch(3), generation: 0, drives: drives.to_vec() }
 }
 
 fn extent(start: u64, length: u64) -> Extent {

@@ -115,7 +115,8 @@ impl State {
     /// What the drive says of `key`, and the mutation that has to be durable before it does.
     fn digest(&self, key: &Key) -> (Digest, u64) {
         let (digest, wait_for) = self.index.digest(key);
-        (Digest { epoch: self.superblock.map.epoch, ..digest }, wait_for)
+        let SetMap { epoch, generation, .. } = self.superblock.map;
+        (Digest { epoch, generation, ..digest }, wait_for)
     }
 }
 

@@ -437,6 +437,9 @@ pub struct Orphan {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SetMap {
     pub epoch: Epoch,
+    /// 0 while a node may be of a release that knows no generations: nothing is sent or stored then that such a
+    /// node would not understand. It never goes back.
+    pub generation: u32,
     pub drives: Vec<Member>,
 }
 

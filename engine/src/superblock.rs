@@ -25,6 +25,8 @@ pub const REGION_END: BlockIndex = BlockIndex(256);
 const MAGIC: &[u8; 8] = b"BsltSupr";
 const MAP_AT: usize = 176;
 const LENGTH: usize = MAP_AT + map_bytes(SET_DRIVES_MAX);
+/// Of the map. Zeros stand there on drives of releases that know no generations.
+const GENERATION_AT: usize = LENGTH.next_multiple_of(4);
 const CRC_AT: usize = BLOCK_BYTES - 8;
 const FORMING: u8 = 1;
 
@@ -127,6 +129,7 @@ impl Superblock {
         let mut map = Vec::with_capacity(map_bytes(SET_DRIVES_MAX));
         put_map(&mut map, &self.map);
         put(MAP_AT, &map);
+        put(GENERATION_AT, &self.map.generation.to_le_bytes());
         let crc = crc64(&buffer[..CRC_AT]);
         buffer[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
         buffer
@@ -171,7 +174,10 @@ impl Superblock {
             life: read_u64(block, 112),
             root: Root { manifest, journal_at, journal_sequence: read_u64(block, 160) },
             scrub_at: read_u64(block, 168),
-            map: Fields::of(&block[MAP_AT..LENGTH]).map().ok()?,
+            map: SetMap {
+                generation: read_u32(block, GENERATION_AT),
+                ..Fields::of(&block[MAP_AT..LENGTH]).map().ok()?
+            },
         };
         let in_journal = journal_at >= journal.start && journal_at <= journal.end();
         (segment_length.0 > 0 && in_journal).then_some(superblock)
@@ -308,6 +314,7 @@ mod tests {
             scrub_at: 10,
             map: SetMap {
                 epoch: Epoch(10),
+                generation: 11,
                 drives: (0..16).map(|id| Member { drive: DriveId(id), voting: id != 3 }).collect(),
             },
         }

@@ -182,6 +182,14 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         matches!(*way.steps.state.borrow(), State::Up(_))
     }
 
+    /// Whether every other node is connected, in `version` of the messages or a later one.
+    pub fn all_speak(&self, version: u8) -> bool {
+        self.others().all(|node| match &*self.line(node, Lane::Steps).state.borrow() {
+            State::Up(up) => up.link.version() >= version,
+            State::Down => false,
+        })
+    }
+
     /// Why the node is not connected, as far as it is known.
     pub fn trouble(&self, node: NodeIndex) -> Option<String> {
         self.shared.ways[usize::from(node.0)].trouble.borrow().clone()
@@ -273,7 +281,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
     ) -> Result<(D::Stream, Agreed), String> {
         let runtime = &self.shared.runtime;
         let stream = self.shared.dial.dial(node).await.map_err(|error| error.to_string())?;
-        let identity = self.shared.identity.clone();
+        let identity = self.shared.reach.narrow(self.shared.identity.clone());
         let (wall_ms, nonce) = (runtime.wall().0, draw_nonce(runtime));
         let connecting = Connecting::new(identity, node, lane, wall_ms, nonce);
         let io = |error: io::Error| format!("the handshake failed: {error}");

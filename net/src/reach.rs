@@ -5,14 +5,17 @@
 //! outage ends once, and lanes that follow are no news.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 
 use crate::node::NodeIndex;
+use crate::wire::handshake::Identity;
 
 /// Shared by the cores of one node. All clones are one.
 #[derive(Clone)]
 pub struct Reach {
     nodes: Arc<[Reached]>,
+    /// No connection is made in an earlier version of the messages.
+    version_oldest: Arc<AtomicU8>,
 }
 
 #[derive(Default)]
@@ -30,7 +33,22 @@ pub struct Connected {
 impl Reach {
     /// For a deployment of `nodes` nodes, none of which is reached yet.
     pub fn new(nodes: usize) -> Self {
-        Self { nodes: (0..nodes).map(|_| Reached::default()).collect() }
+        Self {
+            nodes: (0..nodes).map(|_| Reached::default()).collect(),
+            version_oldest: Arc::default(),
+        }
+    }
+
+    /// From now on nodes are refused that do not speak `version`, or a later one.
+    pub fn require(&self, version: u8) {
+        self.version_oldest.fetch_max(version, Ordering::AcqRel);
+    }
+
+    /// What this node says of itself now: `identity`, without the versions that will not do any more.
+    pub fn narrow(&self, mut identity: Identity) -> Identity {
+        let required = self.version_oldest.load(Ordering::Acquire);
+        identity.versions.oldest = identity.versions.oldest.max(required);
+        identity
     }
 
     /// All nodes of the deployment, this one as well.

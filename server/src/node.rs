@@ -36,6 +36,7 @@ pub mod silence;
 mod stream;
 #[cfg(test)]
 mod testing;
+pub mod upgrade;
 pub mod upkeep;
 pub mod vacancy;
 mod witness;
@@ -349,7 +350,8 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let for_peers = for_peers(&runtime, &shared, &mailbox, &nodes, (&witness, &frost));
     let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
     let adjusted = Rc::new(RefCell::new(shared.config.adjustable.clone()));
-    keep_up(&runtime, &hosts, &store.for_records(), &shared.config, &adjusted);
+    upgrade::refuse_earlier_releases(&store, &shared.reach);
+    keep_up(&runtime, &hosts, &store.for_records(), &shared, peers.as_ref(), &adjusted);
     if let Some(peers) = &peers {
         peers.connect_all(&[Lane::Steps, Lane::Payload]);
     }
@@ -463,15 +465,20 @@ fn keep_up(
     runtime: &GlommioRuntime,
     hosts: &Hosts,
     store: &Store<CoreMailbox, GlommioRuntime>,
-    config: &NodeConfig,
+    shared: &Shared,
+    peers: Option<&NodePeers>,
     adjusted: &Adjusted,
 ) {
+    let config = &shared.config;
     let here = config.cluster.as_ref().map_or(NodeIndex(0), |cluster| cluster.this);
     let nodes = forming::nodes(config, here);
     let mut sets: Vec<SetIndex> = hosts.keys().map(|(set, _)| *set).collect();
     sets.dedup();
     for set in sets {
         let seats = upkeep::Seats::new(nodes[usize::from(set.0)].clone(), here);
+        let (peers, reach) = (peers.cloned(), shared.reach.clone());
+        let all_speak = move |version| peers.as_ref().is_none_or(|peers| peers.all_speak(version));
+        runtime.spawn(upgrade::finish(store.clone(), set, seats.clone(), reach, all_speak));
         runtime.spawn(upkeep::settle_forever(store.clone(), set, seats.clone()));
         runtime.spawn(orphans::sweep_forever(store.clone(), set, seats.clone()));
         runtime.spawn(upkeep::release_relocated_forever(store.clone(), set, seats.clone()));
@@ -523,6 +530,7 @@ fn for_peers(
     let deployment = shared.plan.deployment;
     Some(ForPeers {
         identity: peering::identity(cluster, Some(deployment)),
+        reach: shared.reach.clone(),
         credit_bytes: peering::credit_bytes(cluster, shared.config.arena_bytes),
         serving: Rc::new(Serving {
             runtime: runtime.clone(),

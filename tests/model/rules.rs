@@ -90,7 +90,7 @@ impl Rules {
             let drive = DriveId(place as u128 + if replaced && epoch > Epoch(1) { 100 } else { 0 });
             Member { drive, voting: !(replaced && (JOINED..ADMITTED).contains(&epoch)) }
         };
-        SetMap { epoch, drives: (0..self.drives).map(member).collect() }
+        SetMap { epoch, generation: 0, drives: (0..self.drives).map(member).collect() }
     }
 }
 

@@ -169,7 +169,12 @@ impl Entry {
             Self::BucketClosed { incarnation } | Self::BucketReopened { incarnation } => {
                 out.put_u64_le(incarnation.0);
             }
-            Self::Map(map) => put_map(out, map),
+            Self::Map(map) => {
+                put_map(out, map);
+                if map.generation > 0 {
+                    out.put_u32_le(map.generation);
+                }
+            }
             Self::Mark => {}
         }
         let length = out.len() - start + self.trailing().len();
@@ -214,7 +219,11 @@ impl Entry {
             6 => Self::Freed { payload: PayloadId(fields.u128()?) },
             7 => Self::BucketClosed { incarnation: Incarnation(fields.u64()?) },
             8 => Self::BucketReopened { incarnation: Incarnation(fields.u64()?) },
-            9 => Self::Map(fields.map()?),
+            9 => {
+                let map = fields.map()?;
+                let generation = if fields.rest.is_empty() { 0 } else { fields.u32()? };
+                Self::Map(SetMap { generation, ..map })
+            }
             10 => Self::Mark,
             _ => return Err(MalformedEntry("kind")),
         };
@@ -262,7 +271,7 @@ pub const fn map_bytes(drives: usize) -> usize {
     9 + drives * 17
 }
 
-/// Appends a set map: epoch (8), drives (1), then for each drive its id (16) and whether it votes.
+/// Appends a set map without its generation: epoch (8), drives (1), then for each drive its id (16) and whether it votes.
 pub fn put_map(out: &mut impl BufMut, map: &SetMap) {
     assert!(map.drives.len() <= SET_DRIVES_MAX, "a set of {} drives", map.drives.len());
     out.put_u64_le(map.epoch.0);
@@ -372,7 +381,7 @@ impl<'a> Fields<'a> {
         for _ in 0..count {
             drives.push(Member { drive: DriveId(self.u128()?), voting: self.u8()? != 0 });
         }
-        Ok(SetMap { epoch, drives })
+        Ok(SetMap { epoch, generation: 0, drives })
     }
 }
 
@@ -422,8 +431,10 @@ mod tests {
             Entry::BucketReopened { incarnation: Incarnation(6) },
             Entry::Map(SetMap {
                 epoch: Epoch(3),
+                generation: 0,
                 drives: vec![Member { drive: DriveId(1), voting: true }],
             }),
+            Entry::Map(SetMap { epoch: Epoch(4), generation: 7, drives: Vec::new() }),
             Entry::Mark,
         ]
     }

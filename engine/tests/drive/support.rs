@@ -33,7 +33,7 @@ pub(crate) const SHARD_BLOCKS_MAX: u64 = SEGMENT_BLOCKS / 2;
 
 pub(crate) fn map() -> SetMap {
     let member = |drive| Member { drive: DriveId(drive), voting: true };
-    SetMap { epoch: EPOCH, drives: vec![member(1), member(2)] }
+    SetMap { epoch: EPOCH, generation: 0, drives: vec![member(1), member(2)] }
 }
 
 pub(crate) fn format() -> Format {

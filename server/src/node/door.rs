@@ -11,6 +11,7 @@ use basalt_engine::runtime::post::Inlet;
 use basalt_engine::runtime::spread::{Guest, Spread};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_net::link::Stream;
+use basalt_net::reach::Reach;
 use basalt_net::service;
 use basalt_net::wire::handshake::Identity;
 
@@ -32,6 +33,7 @@ const DRAIN_LOOK: Duration = Duration::from_millis(20);
 #[derive(Clone)]
 pub(super) struct ForPeers {
     pub(super) identity: Identity,
+    pub(super) reach: Reach,
     pub(super) credit_bytes: u32,
     pub(super) serving: Rc<Serving>,
 }
@@ -144,7 +146,8 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
     /// Until it is trusted, it counts as what `untrusted` counts.
     async fn serve_peer(&self, stream: impl Stream, untrusted: impl Sized) {
         let Some(peers) = self.peers.clone() else { return };
-        let ForPeers { identity, credit_bytes, serving } = peers;
+        let ForPeers { identity, reach, credit_bytes, serving } = peers;
+        let identity = reach.narrow(identity);
         let runtime = self.runtime.clone();
         let (peer, ended) =
             service::serve(runtime, stream, identity, credit_bytes, serving, untrusted).await;

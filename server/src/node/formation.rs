@@ -318,7 +318,7 @@ fn with_new_sets(
     plan.forms = Some(SetIndex(count(plan.maps.len())));
     for ids in sets {
         let drives = ids.iter().map(|&drive| Member { drive, voting: true }).collect();
-        plan.maps.push(SetMap { epoch: Epoch(1), drives });
+        plan.maps.push(SetMap { epoch: Epoch(1), generation: 0, drives });
         plan.steps.push(ids.into_iter().map(Step::Found).collect());
     }
     plan
@@ -386,7 +386,7 @@ fn resume(
             // No drive of this set is here: nothing is known, and nothing may be formatted.
             None => {
                 let nobody = Member { drive: DriveId::default(), voting: true };
-                SetMap { epoch: Epoch(0), drives: vec![nobody; drives.len()] }
+                SetMap { epoch: Epoch(0), generation: 0, drives: vec![nobody; drives.len()] }
             }
         };
         let step = |(position, found): (u8, &Found)| {

@@ -279,7 +279,7 @@ pub(crate) mod testing {
             voting: !blank.contains(&position),
         };
         let members: Vec<Member> = (0..drives).map(member).collect();
-        let map = SetMap { epoch: Epoch(3), drives: members.clone() };
+        let map = SetMap { epoch: Epoch(3), generation: 0, drives: members.clone() };
         let status = |position: &u8| {
             let status = DriveStatus {
                 drive: members[usize::from(*position)].drive,

@@ -257,6 +257,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.core.maps.borrow()[usize::from(set.0)].clone()
     }
 
+    /// The generation of the set's map; 0 while nodes of earlier releases may be there.
+    pub fn generation(&self, set: SetIndex) -> u32 {
+        self.core.maps.borrow()[usize::from(set.0)].generation
+    }
+
     /// The epoch of the set's map.
     pub(super) fn epoch(&self, set: SetIndex) -> Epoch {
         self.core.maps.borrow()[usize::from(set.0)].epoch

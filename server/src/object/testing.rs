@@ -104,7 +104,7 @@ impl TestStore {
         let members = (0..DRIVES)
             .map(|index| Member { drive: DriveId(u128::from(index) + 1), voting: true })
             .collect();
-        let map = SetMap { epoch: Epoch(1), drives: members };
+        let map = SetMap { epoch: Epoch(1), generation: 0, drives: members };
         let (formatting, formed_map) = (runtime.clone(), map.clone());
         let drives = simulation.block_on(&runtime, async move {
             let mut drives = Vec::new();

@@ -220,13 +220,19 @@ impl Open for ArchivedDigest {
 #[derive(Archive, Serialize, Clone)]
 pub(super) struct SetMap {
     epoch: u64,
-    /// Each drive, and whether it votes.
+    /// Each drive, and whether it votes. A map with a generation has one entry more than any set has drives, so
+    /// that no node of a version before 6 takes it: behind zeros, the generation times 256 plus the number of drives.
     drives: Vec<(u128, bool)>,
 }
 
 impl From<&engine::SetMap> for SetMap {
     fn from(map: &engine::SetMap) -> Self {
-        let drives = map.drives.iter().map(|member| (member.drive.0, member.voting)).collect();
+        let mut drives: Vec<_> =
+            map.drives.iter().map(|member| (member.drive.0, member.voting)).collect();
+        if map.generation > 0 {
+            drives.resize(units::SET_DRIVES_MAX, (0, false));
+            drives.push((u128::from(map.generation) << 8 | map.drives.len() as u128, false));
+        }
         Self { epoch: map.epoch.0, drives }
     }
 }
@@ -234,7 +240,12 @@ impl From<&engine::SetMap> for SetMap {
 impl Open for ArchivedSetMap {
     type Meaning = engine::SetMap;
     fn open(&self, _body: &Bytes) -> Result<Self::Meaning, Malformed> {
-        if !(1..=units::SET_DRIVES_MAX).contains(&self.drives.len()) {
+        let (generation, count) = match self.drives.get(units::SET_DRIVES_MAX..) {
+            Some([last]) => (last.0.to_native() >> 8, usize::from(last.0.to_native() as u8)),
+            _ => (0, self.drives.len()),
+        };
+        let generation = u32::try_from(generation).map_err(|_| Malformed("a generation"))?;
+        if !(1..=units::SET_DRIVES_MAX).contains(&count) {
             return Err(Malformed("the number of drives of a map"));
         }
         let member = |member: &<(u128, bool) as Archive>::Archived| engine::Member {
@@ -242,7 +253,11 @@ impl Open for ArchivedSetMap {
             voting: member.1,
         };
         let epoch = Epoch(self.epoch.to_native());
-        Ok(engine::SetMap { epoch, drives: self.drives.iter().map(member).collect() })
+        Ok(engine::SetMap {
+            epoch,
+            generation,
+            drives: self.drives[..count].iter().map(member).collect(),
+        })
     }
 }
 

@@ -52,7 +52,7 @@ fn buffer(fill: u8, blocks: u64) -> Buffer {
 
 fn map() -> SetMap {
     let drives = [1, 2].map(|id| Member { drive: DriveId(id), voting: id == 1 }).to_vec();
-    SetMap { epoch: Epoch(4), drives }
+    SetMap { epoch: Epoch(4), generation: 0, drives }
 }
 
 const SLOT: Slot = Slot { generation: 1, sequence: 3 };

@@ -12,7 +12,7 @@ fn counter() -> impl FnMut() -> u128 {
 
 fn map(epoch: u64) -> SetMap {
     let drives = (1..=4).map(|id| Member { drive: DriveId(id), voting: true }).collect();
-    SetMap { epoch: Epoch(epoch), drives }
+    SetMap { epoch: Epoch(epoch), generation: 0, drives }
 }
 
 fn ours(position: u8, forming: bool) -> Found {

@@ -138,6 +138,16 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.install(set, &map).await.map(drop)
     }
 
+    /// Gives the set its first generation. Every node has to know what that is.
+    pub async fn begin_generations(&self, set: SetIndex) -> Result<()> {
+        let begin = |map: &mut SetMap| {
+            map.generation = map.generation.max(1);
+            Ok(())
+        };
+        let map = self.change_map(set, begin).await?;
+        self.install(set, &map).await.map(drop)
+    }
+
     async fn change_member(
         &self,
         set: SetIndex,
@@ -183,7 +193,8 @@ pub fn map_key(set: SetIndex) -> Key {
     Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())
 }
 
-/// Epoch (u64), drive count (u8), then for each drive its id (u128) and whether it votes (u8).
+/// Epoch (u64), drive count (u8), then for each drive its id (u128) and whether it votes (u8), then the
+/// generation (u32), unless it is 0.
 fn encode_map(map: &SetMap) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u64_le(map.epoch.0);
@@ -191,6 +202,9 @@ fn encode_map(map: &SetMap) -> Bytes {
     for member in &map.drives {
         out.put_u128_le(member.drive.0);
         out.put_u8(u8::from(member.voting));
+    }
+    if map.generation > 0 {
+        out.put_u32_le(map.generation);
     }
     out.freeze()
 }
@@ -203,5 +217,6 @@ fn decode_map(mut bytes: Bytes) -> Option<SetMap> {
         let drive = DriveId(bytes.try_get_u128_le().ok()?);
         drives.push(Member { drive, voting: bytes.try_get_u8().ok()? == 1 });
     }
-    Some(SetMap { epoch, drives })
+    let generation = if bytes.is_empty() { 0 } else { bytes.try_get_u32_le().ok()? };
+    Some(SetMap { epoch, generation, drives })
 }

@@ -17,7 +17,7 @@ fn drive(set: u16, position: u8, (founded, formed): Known) -> Identity {
         position: DriveIndex(position),
         sets: SetCount { founded, formed },
         forming: false,
-        map: SetMap { epoch: Epoch(1), drives },
+        map: SetMap { epoch: Epoch(1), generation: 0, drives },
     }
 }
 

@@ -1,0 +1,58 @@
+//! The end of an upgrade from releases that know no generations: each set gets its first one.
+//!
+//! Invariant: no map has a generation before some node was connected to all others at once, in a version of the
+//! messages that knows generations. A node that knows such a map makes no connection in an earlier version.
+
+use std::time::Duration;
+
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::SetIndex;
+use basalt_net::mailbox::Mailbox;
+use basalt_net::reach::Reach;
+use basalt_net::wire::message::VERSION_OF_GENERATIONS;
+
+use super::upkeep::{Seats, has_first_that_answers};
+use crate::object::Store;
+
+/// Between two looks at what the other nodes speak.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the set has a generation. `all_speak` says whether every node speaks a version now.
+pub async fn finish<M: Mailbox, R: Runtime>(
+    store: Store<M, R>,
+    set: SetIndex,
+    seats: Seats,
+    reach: Reach,
+    all_speak: impl Fn(u8) -> bool,
+) {
+    while store.generation(set) == 0 {
+        let is_due = is_upgraded(&store) || all_speak(VERSION_OF_GENERATIONS);
+        if is_due && has_first_that_answers(&store, set, &seats).await {
+            match store.begin_generations(set).await {
+                Ok(()) => {
+                    tracing::info!(
+                        set = set.0,
+                        "all nodes know format 2; earlier releases are refused"
+                    );
+                    break;
+                }
+                Err(error) => tracing::debug!(set = set.0, %error, "no generation yet"),
+            }
+        }
+        store.runtime().clone().sleep(LOOK_INTERVAL).await;
+        // Another node may have done it.
+        store.muster(set).await;
+    }
+    refuse_earlier_releases(&store, &reach);
+}
+
+/// Has this node refuse nodes that know no generations, if a set has one.
+pub fn refuse_earlier_releases<M: Mailbox, R: Runtime>(store: &Store<M, R>, reach: &Reach) {
+    if is_upgraded(store) {
+        reach.require(VERSION_OF_GENERATIONS);
+    }
+}
+
+fn is_upgraded<M: Mailbox, R: Runtime>(store: &Store<M, R>) -> bool {
+    store.sets().any(|set| store.generation(set) > 0)
+}
