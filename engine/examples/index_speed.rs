@@ -176,6 +176,7 @@ async fn put(drive: Rc<OneDrive>, number: u64) {
         payloads: vec![layout],
         checksums: Bytes::new(),
         metadata: Bytes::from_static(b"content-type: application/octet-stream"),
+        annex: Default::default(),
     });
     let slot = Slot::first(0);
     let accept = Request::Accept {

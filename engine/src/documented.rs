@@ -98,6 +98,7 @@ fn record() -> Record {
         lineage: Some(Lineage {
             is_null: false,
             keeps_predecessor: true,
+            has_given_ids: false,
             origin: Some(Slot { generation: 1, sequence: 2 }),
         }),
         modified_ms: 1_800_000_000_000,
@@ -117,6 +118,7 @@ fn record() -> Record {
         }],
         checksums: Bytes::from_static(b"checksums"),
         metadata: Bytes::from_static(b"metadata"),
+        annex: Default::default(),
     })
 }
 
@@ -288,6 +290,23 @@ fn a_record() {
     check_numbers("form of the payload section", 2, |number| {
         forms.into_iter().find(|form| *form as u8 == number)
     });
+}
+
+#[test]
+fn a_record_with_an_annex() {
+    use crate::record::{Annex, GivenId, Pending, Protection, Retention, RetentionMode, Transform};
+    let retention = Retention { mode: RetentionMode::Compliance, until_ms: 1_900_000_000_000 };
+    let annex = Annex {
+        transform: Transform::Encrypted,
+        wrapped_key: Bytes::from_static(b"wrapped"),
+        given_id: GivenId::new(b"01G65Z755AFWAKHE12NY0CQ9FH"),
+        protection: Protection { retention: Some(retention), is_held: true },
+        pending: Pending::REPLICATION.with(Pending::EVENT),
+    };
+    let lineage = record().lineage().map(|lineage| Lineage { has_given_ids: true, ..lineage });
+    let record = Record::encode(&Fields { annex, lineage, ..record().fields() });
+    assert_eq!(Record::decode(check("record-2", record.bytes())), Ok(record));
+    check_numbers("transform of the payloads", 3, Transform::from_stored);
 }
 
 #[test]

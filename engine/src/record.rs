@@ -3,22 +3,25 @@
 //! is a comparison of bytes. Byte by byte in `docs/format.md`.
 //!
 //! Invariants: a [`Record`] has passed [`Record::decode`] or came from [`Record::encode`]; its
-//! accessors therefore never fail.
+//! accessors therefore never fail. It is of version 2 only if it says what version 1 cannot.
+
+mod annex;
+mod layout;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::subset::{DriveSet, ShardSet};
-use crate::units::{
-    BlockCount, DriveIndex, Incarnation, OperationId, PayloadId, SET_DRIVES_MAX, Slot, VersionId,
+pub use self::annex::{
+    Annex, GivenId, Pending, Protection, Retention, RetentionMode, Transform, WRAPPED_KEY_BYTES_MAX,
 };
+pub use self::layout::Layout;
+use crate::units::{Incarnation, OperationId, Slot, VersionId};
 
-/// Version of the encoding below.
-const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 96;
 const PAYLOAD_BYTES: usize = 56;
 /// Payloads that stand in a record itself; more stand in a manifest.
 pub const PAYLOADS_INLINE_MAX: usize = 16;
-/// Longest encoded record: header, payloads, checksums, and S3's metadata with room to spare.
+/// Longest encoded record: header, payloads, checksums, and S3's metadata with room to spare. An annex comes on
+/// top, so that every record can be given one.
 pub const RECORD_BYTES_MAX: usize = 16 * 1024;
 /// What a record of kind [`Kind::Moved`] may have beyond that: it says what another one was.
 pub const SEAL_BYTES_MAX: usize = 64;
@@ -84,12 +87,15 @@ pub struct Lineage {
     pub keeps_predecessor: bool,
     /// The slot in which the version was first decided, where the record describes it anew.
     pub origin: Option<Slot>,
+    /// This version or one before it has a [`GivenId`], which does not tell its slot.
+    pub has_given_ids: bool,
 }
 
 const LINEAGE: u8 = 1;
 const LINEAGE_NULL: u8 = 2;
 const LINEAGE_KEEPS: u8 = 4;
 const LINEAGE_ORIGIN: u8 = 8;
+const LINEAGE_GIVEN_IDS: u8 = 16;
 const ORIGIN_BYTES: usize = 8;
 
 /// What a record's payload section holds. The numbers are stored.
@@ -101,127 +107,6 @@ pub enum PayloadForm {
     Inline = 1,
     /// One payload that holds the list of payloads.
     Manifest = 2,
-}
-
-/// How one payload is spread over the drives of its set. Everything that is needed to read it
-/// stands here; nothing is derived from configuration.
-#[derive(Clone, PartialEq, Eq, Debug, Hash)]
-pub struct Layout {
-    pub payload: PayloadId,
-    /// Bytes of the object (or part) that it codes.
-    pub bytes: u64,
-    /// 0 copies, 1 Reed-Solomon; see `codec`.
-    pub codec: u8,
-    pub data_shards: u8,
-    pub parity_shards: u8,
-    /// Bytes of one shard in a full stripe.
-    pub unit_bytes: u32,
-    pub set: u16,
-    /// Part number of a multipart upload, 0 otherwise.
-    pub part: u16,
-    /// `order[i]` is the position in the set of the drive that holds shard `i`; only the first
-    /// `data_shards + parity_shards` count.
-    pub order: [u8; SET_DRIVES_MAX],
-}
-
-impl Layout {
-    pub fn shards(&self) -> usize {
-        usize::from(self.data_shards) + usize::from(self.parity_shards)
-    }
-    /// The shard that the drive at `position` holds, if it holds one.
-    pub fn shard_of(&self, position: u8) -> Option<usize> {
-        self.order[..self.shards()].iter().position(|&drive| drive == position)
-    }
-    pub fn drive_of(&self, shard: usize) -> DriveIndex {
-        DriveIndex(self.order[..self.shards()][shard])
-    }
-    /// The drives that hold its shards.
-    pub fn drives(&self) -> DriveSet {
-        ShardSet::all(self.shards()).iter().map(|shard| self.drive_of(shard)).collect()
-    }
-    /// The shards that `drives` hold.
-    pub fn shards_on(&self, drives: DriveSet) -> ShardSet {
-        let is_there = |shard: &usize| drives.contains(self.drive_of(*shard));
-        ShardSet::all(self.shards()).iter().filter(is_there).collect()
-    }
-    pub fn stripe_bytes(&self) -> u64 {
-        u64::from(self.unit_bytes) * u64::from(self.data_shards)
-    }
-    /// Bytes of each shard: all shards of a payload are equally long. The pieces of the last
-    /// stripe are shortened to what it needs, in steps of 64 bytes.
-    pub fn shard_bytes(&self) -> u64 {
-        let full = self.bytes / self.stripe_bytes();
-        let rest = self.bytes % self.stripe_bytes();
-        full * u64::from(self.unit_bytes) + self.piece_bytes_of(rest)
-    }
-    /// Bytes of one shard's piece in a stripe that holds `stripe_bytes` bytes of the object.
-    pub fn piece_bytes_of(&self, stripe_bytes: u64) -> u64 {
-        match self.codec {
-            0 => stripe_bytes,
-            _ => stripe_bytes.div_ceil(u64::from(self.data_shards)).next_multiple_of(64),
-        }
-    }
-    pub fn shard_blocks(&self) -> BlockCount {
-        BlockCount::covering(self.shard_bytes())
-    }
-    /// Whether the shards ride in journals instead of extents.
-    pub fn is_small(&self) -> bool {
-        self.shard_bytes() <= SMALL_SHARD_BYTES_MAX
-    }
-    /// Whether the payload travels with its record: whole copies of a small object.
-    pub fn is_co_staged(&self) -> bool {
-        self.codec == 0 && self.bytes <= COPY_BYTES_MAX
-    }
-
-    pub fn encode_into(&self, out: &mut BytesMut) {
-        out.put_u128_le(self.payload.0);
-        out.put_u64_le(self.bytes);
-        out.put_u8(self.codec);
-        out.put_u8(self.data_shards);
-        out.put_u8(self.parity_shards);
-        out.put_u8(0);
-        out.put_u32_le(self.unit_bytes);
-        out.put_u16_le(self.set);
-        out.put_u16_le(self.part);
-        out.put_u32_le(0);
-        out.put_slice(&self.order);
-    }
-
-    /// The layout in `bytes`, or what is wrong with it.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let bytes: &[u8; PAYLOAD_BYTES] =
-            bytes.try_into().map_err(|_| Malformed("payload length"))?;
-        let layout = Self {
-            payload: PayloadId(read_u128(bytes, 0)),
-            bytes: read_u64(bytes, 16),
-            codec: bytes[24],
-            data_shards: bytes[25],
-            parity_shards: bytes[26],
-            unit_bytes: read_u32(bytes, 28),
-            set: read_u16(bytes, 32),
-            part: read_u16(bytes, 34),
-            order: bytes[40..56].try_into().expect("sixteen bytes"),
-        };
-        let shards = layout.shards();
-        if layout.codec > 1 {
-            return Err(Malformed("codec"));
-        }
-        if layout.data_shards == 0 || shards > SET_DRIVES_MAX {
-            return Err(Malformed("shard counts"));
-        }
-        if layout.unit_bytes == 0 || !layout.unit_bytes.is_multiple_of(64) {
-            return Err(Malformed("stripe unit"));
-        }
-        let mut seen = 0u16;
-        for &drive in &layout.order[..shards] {
-            let bit = 1u16.checked_shl(u32::from(drive)).ok_or(Malformed("drive order"))?;
-            if seen & bit != 0 {
-                return Err(Malformed("drive order"));
-            }
-            seen |= bit;
-        }
-        Ok(layout)
-    }
 }
 
 /// Encoded length of a [`Layout`].
@@ -267,6 +152,7 @@ pub struct Fields {
     pub checksums: Bytes,
     /// User metadata and content headers, or a system value; opaque here.
     pub metadata: Bytes,
+    pub annex: Annex,
 }
 
 /// An encoded record.
@@ -282,14 +168,17 @@ impl Record {
     pub fn encode(fields: &Fields) -> Self {
         assert!(fields.payloads.len() <= PAYLOADS_INLINE_MAX);
         let origin = fields.lineage.and_then(|lineage| lineage.origin);
+        let lineage = fields.lineage.map_or(0, Lineage::flags);
+        let (annex, tail) = (fields.annex.header(), fields.annex.tail());
         let total = HEADER_BYTES
             + origin.map_or(0, |_| ORIGIN_BYTES)
             + fields.payloads.len() * PAYLOAD_BYTES
             + fields.checksums.len()
-            + fields.metadata.len();
-        assert!(total <= bytes_max(fields.kind as u8), "a record of {total} bytes");
+            + fields.metadata.len()
+            + tail.len();
+        assert!(total - tail.len() <= bytes_max(fields.kind as u8), "a record of {total} bytes");
         let mut out = BytesMut::with_capacity(total);
-        out.put_u8(FORMAT);
+        out.put_u8(format_of(lineage, annex));
         out.put_u8(fields.kind as u8);
         out.put_u8(fields.class);
         out.put_u8(fields.form as u8);
@@ -304,8 +193,8 @@ impl Record {
         out.put_u16_le(u16::try_from(fields.checksums.len()).expect("below the limit"));
         out.put_u64_le(fields.incarnation.0);
         out.put_u32_le(u32::try_from(fields.metadata.len()).expect("below the limit"));
-        out.put_u8(fields.lineage.map_or(0, Lineage::flags));
-        out.put_bytes(0, 3);
+        out.put_u8(lineage);
+        out.put_slice(&annex);
         assert_eq!(out.len(), HEADER_BYTES);
         if let Some(origin) = origin {
             out.put_u32_le(origin.generation);
@@ -316,16 +205,18 @@ impl Record {
         }
         out.put_slice(&fields.checksums);
         out.put_slice(&fields.metadata);
+        out.put_slice(&tail);
         assert_eq!(out.len(), total);
         Self(out.freeze())
     }
 
     /// Takes bytes that came from a drive or a peer; checks everything the accessors rely on.
     pub fn decode(bytes: Bytes) -> Result<Self, Malformed> {
-        if bytes.len() < HEADER_BYTES || bytes.len() > bytes_max(bytes[1]) {
+        if bytes.len() < HEADER_BYTES {
             return Err(Malformed("length"));
         }
-        if bytes[0] != FORMAT {
+        let annex = [bytes[93], bytes[94], bytes[95]];
+        if bytes[0] != format_of(bytes[92], annex) {
             return Err(Malformed("format version"));
         }
         if Kind::from_stored(bytes[1]).is_none() {
@@ -335,16 +226,17 @@ impl Record {
             return Err(Malformed("payload form"));
         }
         let lineage = bytes[92];
-        if lineage > 15 || (lineage != 0 && lineage & LINEAGE == 0) {
+        if lineage > 31 || (lineage != 0 && lineage & LINEAGE == 0) {
             return Err(Malformed("lineage"));
         }
         let payloads = usize::from(read_u16(&bytes, 76));
-        let total = payloads_start(&bytes)
-            + payloads * PAYLOAD_BYTES
-            + usize::from(read_u16(&bytes, 78))
-            + usize::try_from(read_u32(&bytes, 88)).map_err(|_| Malformed("length"))?;
-        if total != bytes.len() || read_u32(&bytes, 4) as usize != total {
+        let end = metadata_range(&bytes).end;
+        if end > bytes.len().min(bytes_max(bytes[1])) || read_u32(&bytes, 4) as usize != bytes.len()
+        {
             return Err(Malformed("length"));
+        }
+        if annex != [0; 3] || end < bytes.len() {
+            Annex::decode(annex, bytes.slice(end..))?;
         }
         let form_fits = match bytes[3] {
             0 => payloads == 0,
@@ -379,6 +271,7 @@ impl Record {
         has(LINEAGE).then(|| Lineage {
             is_null: has(LINEAGE_NULL),
             keeps_predecessor: has(LINEAGE_KEEPS),
+            has_given_ids: has(LINEAGE_GIVEN_IDS),
             origin: has(LINEAGE_ORIGIN).then(|| Slot {
                 generation: read_u32(&self.0, HEADER_BYTES),
                 sequence: read_u32(&self.0, HEADER_BYTES + 4),
@@ -442,10 +335,23 @@ impl Record {
         self.0.slice(start..start + usize::from(read_u16(&self.0, 78)))
     }
     pub fn metadata(&self) -> Bytes {
-        let start = payloads_start(&self.0)
-            + self.payload_count() * PAYLOAD_BYTES
-            + usize::from(read_u16(&self.0, 78));
-        self.0.slice(start..)
+        self.0.slice(metadata_range(&self.0))
+    }
+    /// The version of its encoding.
+    pub fn format(&self) -> u8 {
+        self.0[0]
+    }
+    pub fn annex(&self) -> Annex {
+        if self.format() == 1 {
+            return Annex::default();
+        }
+        let tail = self.0.slice(metadata_range(&self.0).end..);
+        Annex::decode([self.0[93], self.0[94], self.0[95]], tail)
+            .expect("checked when the record was made")
+    }
+    /// Whether something is still to be done about it. What a seal tells of is done where its log goes on.
+    pub fn is_pending(&self) -> bool {
+        self.0[94] != 0 && self.kind() != Kind::Moved
     }
 
     pub fn fields(&self) -> Fields {
@@ -463,6 +369,7 @@ impl Record {
             payloads: self.payloads().collect(),
             checksums: self.checksums(),
             metadata: self.metadata(),
+            annex: self.annex(),
         }
     }
 
@@ -479,6 +386,7 @@ impl Lineage {
             | flag(self.is_null, LINEAGE_NULL)
             | flag(self.keeps_predecessor, LINEAGE_KEEPS)
             | flag(self.origin.is_some(), LINEAGE_ORIGIN)
+            | flag(self.has_given_ids, LINEAGE_GIVEN_IDS)
     }
 }
 
@@ -488,6 +396,19 @@ fn bytes_max(kind: u8) -> usize {
         true => RECORD_BYTES_MAX + SEAL_BYTES_MAX,
         false => RECORD_BYTES_MAX,
     }
+}
+
+/// The lowest version of the encoding that has these bytes of the header.
+fn format_of(lineage: u8, annex: [u8; 3]) -> u8 {
+    if lineage & LINEAGE_GIVEN_IDS == 0 && annex == [0; 3] { 1 } else { 2 }
+}
+
+/// Where the metadata stands in an encoded record, as its header says.
+fn metadata_range(record: &[u8]) -> std::ops::Range<usize> {
+    let start = payloads_start(record)
+        + usize::from(read_u16(record, 76)) * PAYLOAD_BYTES
+        + usize::from(read_u16(record, 78));
+    start..start + read_u32(record, 88) as usize
 }
 
 /// Where the payloads begin in an encoded record.

@@ -87,6 +87,7 @@ mod tests {
             payloads: Vec::new(),
             checksums: Bytes::new(),
             metadata: Bytes::new(),
+            annex: Default::default(),
         })
     }
 

@@ -236,6 +236,7 @@ mod tests {
                 payloads: Vec::new(),
                 checksums: Bytes::new(),
                 metadata: Bytes::new(),
+                annex: Default::default(),
             })
         };
         let records: Vec<Record> = held.iter().copied().map(record).collect();

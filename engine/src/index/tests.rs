@@ -54,6 +54,7 @@ fn fields(kind: Kind, operation: u128) -> Fields {
         payloads: Vec::new(),
         checksums: Bytes::new(),
         metadata: Bytes::new(),
+        annex: Default::default(),
     }
 }
 

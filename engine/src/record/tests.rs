@@ -1,4 +1,5 @@
 use super::*;
+use crate::units::{PayloadId, SET_DRIVES_MAX};
 
 fn sample() -> Fields {
     let mut order = [0; SET_DRIVES_MAX];
@@ -27,6 +28,7 @@ fn sample() -> Fields {
         }],
         checksums: Bytes::from_static(b"crc"),
         metadata: Bytes::from_static(b"content-type"),
+        annex: Default::default(),
     }
 }
 
@@ -40,12 +42,13 @@ fn a_record_says_what_was_put_into_it() {
 #[test]
 fn a_lineage_comes_back_and_moves_nothing() {
     let origin = Some(Slot { generation: 1, sequence: 7 });
-    for bits in 0..8 {
+    for bits in 0..16 {
         let has = |bit: u8| bits & bit != 0;
         let lineage = Lineage {
             is_null: has(1),
             keeps_predecessor: has(2),
             origin: origin.filter(|_| has(4)),
+            has_given_ids: has(8),
         };
         let plain = Record::encode(&sample());
         let record = plain.with_lineage(Some(lineage));
@@ -73,6 +76,13 @@ fn bytes_that_are_no_record_are_refused() {
         (92, 2),
         (92, 9),
         (92, 17),
+        (0, 2),
+        (93, 1),
+        (94, 1),
+        (95, 4),
+        (96 + 27, 1),
+        (96 + 36, 1),
+        (96 + 39, 128),
         (96 + 24, 7),
         (96 + 25, 0),
     ] {
@@ -90,4 +100,66 @@ fn shards_hold_their_share_of_the_payload() {
     assert_eq!(odd.shard_bytes(), (128 << 10) + 64);
     assert_eq!(odd.shard_of(0), Some(2));
     assert_eq!(odd.shard_of(7), None);
+}
+
+/// Every combination of what an annex may have, the empty one first.
+fn annexes() -> impl Iterator<Item = Annex> {
+    (0..=u8::MAX).map(|bits| {
+        let has = |bit: u8| bits & bit != 0;
+        let mode = if has(4) { RetentionMode::Compliance } else { RetentionMode::Governance };
+        let retention = has(4 | 8).then_some(Retention { mode, until_ms: 77 });
+        Annex {
+            transform: Transform::from_stored(bits & 3).expect("one of four"),
+            protection: Protection { retention, is_held: has(16) },
+            given_id: GivenId::new(b"an-id").filter(|_| has(32)),
+            wrapped_key: Bytes::from_static(if has(64) { b"key" } else { b"" }),
+            pending: if has(128) { Pending::EXPIRY } else { Pending::NOTHING },
+        }
+    })
+}
+
+#[test]
+fn an_annex_comes_back_and_moves_nothing() {
+    let plain = Record::encode(&sample());
+    for (number, annex) in annexes().enumerate() {
+        let fields = Fields { annex, ..sample() };
+        let record = Record::decode(Record::encode(&fields).bytes().clone()).expect("decodes");
+        assert_eq!(record.fields(), fields);
+        assert_eq!(record.format(), if number == 0 { 1 } else { 2 });
+        assert_eq!(record.is_pending(), number >= 128);
+        assert!(record.bytes()[HEADER_BYTES..].starts_with(&plain.bytes()[HEADER_BYTES..]));
+        assert_eq!(record.with_metadata(Bytes::new()).annex(), fields.annex);
+        assert!(!Record::encode(&Fields { kind: Kind::Moved, ..fields }).is_pending());
+    }
+}
+
+#[test]
+fn no_bit_of_a_record_is_passed_over() {
+    for annex in annexes() {
+        let record = Record::encode(&Fields { annex, ..sample() });
+        for bit in 0..record.bytes().len() * 8 {
+            let mut bytes = record.bytes().to_vec();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            if let Ok(other) = Record::decode(bytes.into()) {
+                assert!(Record::encode(&other.fields()) == other, "bit {bit}");
+            }
+        }
+    }
+}
+
+#[test]
+fn what_a_later_release_may_say_is_refused() {
+    let annex = Annex { pending: Pending::EVENT, ..Annex::default() };
+    let record = Record::encode(&Fields { annex, ..sample() });
+    for (at, later, what) in [
+        (0, 3, "format version"),
+        (92, 33, "lineage"),
+        (93, 4, "transform"),
+        (94, 8, "reserved bits"),
+        (95, 32, "reserved bits"),
+    ] {
+        let mut bytes = record.bytes().to_vec();
+        bytes[at] = later;
+        assert_eq!(Record::decode(bytes.into()), Err(Malformed(what)));
+    }
 }

@@ -145,6 +145,7 @@ pub(crate) fn record(kind: Kind, operation: OperationId, payloads: Vec<Layout>) 
         payloads,
         checksums: Bytes::new(),
         metadata: Bytes::from_static(b"some metadata"),
+        annex: Default::default(),
     })
 }
 

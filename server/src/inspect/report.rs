@@ -241,6 +241,7 @@ mod tests {
             }],
             checksums: Bytes::new(),
             metadata: Bytes::new(),
+            annex: Default::default(),
         })
     }
 

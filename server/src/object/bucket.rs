@@ -462,6 +462,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             payloads: Vec::new(),
             checksums: Bytes::new(),
             metadata: value,
+            annex: Default::default(),
         })
     }
 }

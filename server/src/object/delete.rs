@@ -240,5 +240,6 @@ pub(super) fn blank(kind: Kind, operation: OperationId, modified_ms: u64) -> Rec
         payloads: Vec::new(),
         checksums: Bytes::new(),
         metadata: Bytes::new(),
+        annex: Default::default(),
     })
 }

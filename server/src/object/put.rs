@@ -84,6 +84,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             payloads: staged.layout.iter().cloned().collect(),
             checksums: encode_checksums(&staged.checksums),
             metadata: encode_metadata(&put.metadata, &put.tags),
+            annex: Default::default(),
         }
     }
 }

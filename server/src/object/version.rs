@@ -164,6 +164,11 @@ pub(super) fn is_null(record: &Record) -> bool {
     record.lineage().is_none_or(|lineage| lineage.is_null)
 }
 
+/// Whether the key whose head that is may have versions whose ids do not tell their slots.
+pub(super) fn has_given_ids(head: &Record) -> bool {
+    head.lineage().is_some_and(|lineage| lineage.has_given_ids)
+}
+
 /// Whether what `head` says has to be archived before a new version comes into the next slot. A
 /// tombstone without a lineage stands for the null version that it ended: it is archived so that
 /// nobody finds an older one.

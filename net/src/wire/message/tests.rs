@@ -37,6 +37,7 @@ fn record() -> Record {
         payloads: Vec::new(),
         checksums: Bytes::new(),
         metadata: Bytes::from_static(b"what the user said"),
+        annex: Default::default(),
     })
 }
 

@@ -94,6 +94,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             payloads: staged.layout.into_iter().collect(),
             checksums: Bytes::new(),
             metadata: Bytes::new(),
+            annex: Default::default(),
         });
         let write = Write::staged(key, record, condition, before, staged.copy);
         self.write_key(place.set, write).await

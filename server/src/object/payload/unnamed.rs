@@ -138,6 +138,7 @@ mod tests {
                 payloads: vec![layout],
                 checksums: Bytes::new(),
                 metadata: Bytes::new(),
+                annex: Default::default(),
             });
             let write = Write::staged(key.clone(), record, Condition::None, &before, staged.copy);
             let written = store.write_key(set, write).await;

@@ -173,6 +173,7 @@ impl<M: Mailbox, R: Runtime> Rewriting<'_, M, R> {
             payloads: vec![moved.clone()],
             checksums: Bytes::new(),
             metadata: Bytes::new(),
+            annex: Default::default(),
         });
         let write = Write::staged(key, record, Condition::None, &before, staged.copy);
         self.store.write_key(set, write).await?;

@@ -17,6 +17,7 @@ const HAS_LINEAGE: u8 = 1;
 const IS_NULL: u8 = 2;
 const KEEPS_PREDECESSOR: u8 = 4;
 const HAS_ORIGIN: u8 = 8;
+const HAS_GIVEN_IDS: u8 = 16;
 
 /// What a seal says.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,7 +29,7 @@ pub(in crate::object) struct Sealed {
 }
 
 /// The seal that follows `head` where the log goes on in `to`. Its metadata: that set (u16), the slot of
-/// the head (generation u32, sequence u32), kind (u8), what it says of versions (u8: 1 anything, 2 null version, 4 the predecessor is kept, 8 an origin;
+/// the head (generation u32, sequence u32), kind (u8), what it says of versions (u8: 1 anything, 2 null version, 4 the predecessor is kept, 8 an origin, 16 given ids;
 /// the origin, generation u32, sequence u32), operation (u128), then the head's own metadata.
 pub(in crate::object) fn seal(
     (slot, record): &Head,
@@ -40,7 +41,8 @@ pub(in crate::object) fn seal(
     let flags = flag(lineage.is_some(), HAS_LINEAGE)
         | flag(lineage.is_some_and(|lineage| lineage.is_null), IS_NULL)
         | flag(lineage.is_some_and(|lineage| lineage.keeps_predecessor), KEEPS_PREDECESSOR)
-        | flag(lineage.is_some_and(|lineage| lineage.origin.is_some()), HAS_ORIGIN);
+        | flag(lineage.is_some_and(|lineage| lineage.origin.is_some()), HAS_ORIGIN)
+        | flag(lineage.is_some_and(|lineage| lineage.has_given_ids), HAS_GIVEN_IDS);
     let origin = lineage.and_then(|lineage| lineage.origin).unwrap_or_default();
     let own = record.metadata();
     let mut metadata = BytesMut::with_capacity(PREFIX_BYTES + own.len());
@@ -84,6 +86,7 @@ pub(in crate::object) fn sealed(record: &Record) -> Option<Sealed> {
         is_null: has(IS_NULL),
         keeps_predecessor: has(KEEPS_PREDECESSOR),
         origin: has(HAS_ORIGIN).then_some(origin),
+        has_given_ids: has(HAS_GIVEN_IDS),
     });
     let fields = Fields { kind, operation, lineage, metadata, ..record.fields() };
     Some(Sealed { to, head: (at, Record::encode(&fields)) })
@@ -112,6 +115,7 @@ mod tests {
             payloads: Vec::new(),
             checksums: Bytes::from_static(b"sums"),
             metadata: Bytes::from_static(metadata),
+            annex: Default::default(),
         })
     }
 
@@ -120,7 +124,12 @@ mod tests {
         let lineages = [
             None,
             Some(Lineage::default()),
-            Some(Lineage { is_null: true, keeps_predecessor: true, origin: None }),
+            Some(Lineage {
+                is_null: true,
+                keeps_predecessor: true,
+                origin: None,
+                has_given_ids: true,
+            }),
             Some(Lineage { origin: Some(SLOT), ..Lineage::default() }),
         ];
         let kinds =

@@ -116,6 +116,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             payloads: staged.layout.into_iter().collect(),
             checksums: encode_checksums(&staged.checksums),
             metadata: Bytes::new(),
+            annex: Default::default(),
         };
         let record = Record::encode(&fields);
         let write = Write::staged(part.clone(), record, Condition::None, &before, staged.copy);
@@ -480,6 +481,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             payloads,
             checksums,
             metadata: upload.attributes.clone(),
+            annex: Default::default(),
         }))
     }
 

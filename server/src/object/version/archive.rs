@@ -17,7 +17,8 @@ use basalt_net::update::Wish;
 use bytes::Bytes;
 
 use super::{
-    Removal, VersionName, Which, archive_slot, archived_in, archives_of, is_null, must_be_kept,
+    Removal, VersionName, Which, archive_slot, archived_in, archives_of, has_given_ids, is_null,
+    must_be_kept,
 };
 use crate::object::api::{Condition, Versioning};
 use crate::object::error::{Error, Result};
@@ -73,6 +74,7 @@ pub(in crate::object) fn lineage_after(
         is_null,
         keeps_predecessor: keeps,
         origin: None,
+        has_given_ids: head.is_some_and(|(_, record)| has_given_ids(record)),
     })
 }
 
