@@ -35,7 +35,7 @@ pub enum Error {
     PayloadMissing { payload: PayloadId },
     #[error("{path}: {reason}. {remedy}")]
     Refused { path: PathBuf, reason: String, remedy: String },
-    #[error("{path}: another process uses this drive. End it, or name other directories")]
+    #[error("{path}: another process uses this drive. End it, or name other drives")]
     InUse { path: PathBuf },
     #[error("{what} reached its limit of {limit}")]
     Limit { what: &'static str, limit: u64 },

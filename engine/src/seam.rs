@@ -78,6 +78,8 @@ pub struct Geometry {
     pub length: BlockCount,
     /// Blocks that [`Storage::grow`] can reach.
     pub length_max: BlockCount,
+    /// Whether [`Storage::discard`] does anything.
+    pub discards: bool,
 }
 
 /// One drive's bytes, addressed in blocks. No order holds between two operations in flight; a
@@ -100,6 +102,10 @@ pub trait Storage: 'static {
 
     /// Extends the storage to `length` blocks, reserved and durable before it resolves.
     fn grow(&self, length: BlockCount) -> impl Future<Output = Result<()>>;
+
+    /// Tells the device that these blocks are not needed: their content is undefined from the call on, also
+    /// after an error. It is a write in that nothing else may be written there until it has resolved.
+    fn discard(&self, at: BlockIndex, length: BlockCount) -> impl Future<Output = Result<()>>;
 
     /// Whether what the operator sees at the drive's place is still this storage: fails when the
     /// directory was renamed, deleted or replaced.

@@ -156,6 +156,10 @@ impl Ring {
         self.table.borrow_mut().closed = true;
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.table.borrow().closed
+    }
+
     /// As [`Self::close`]; and what waits in line fails now.
     pub(super) fn give_up(&self) {
         let mut table = self.table.borrow_mut();

@@ -1,17 +1,22 @@
-//! A drive's data file behind the storage seam: opened with O_DIRECT, all I/O on a ring of its own,
+//! A drive's data file or block device behind the storage seam: opened with O_DIRECT, all I/O on a ring of its own,
 //! which a thread of its own feeds. No call on the file system is made on the core.
 //!
 //! The file is held with an exclusive lock for as long as it is open, so two processes never write
 //! one drive. [`Storage::probe`] compares what the path leads to now with the file that is open: a
 //! drive whose directory was renamed, deleted or replaced is no longer there.
+//!
+//! A device has all of its length from the start, and is opened exclusively in place of the lock: nobody mounts it or
+//! makes a file system on it meanwhile. A discard under way keeps it so, like a write.
+
+mod device;
 
 use std::cell::Cell;
 use std::ffi::CString;
-use std::fs::{File, Metadata, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -35,6 +40,15 @@ struct Inner {
     place: Place,
     length: Cell<BlockCount>,
     length_max: BlockCount,
+    discards: Cell<bool>,
+}
+
+/// What is found out when it is opened.
+struct Facts {
+    place: Place,
+    length: BlockCount,
+    is_device: bool,
+    discards: bool,
 }
 
 /// Which file it is.
@@ -45,7 +59,7 @@ struct Place {
 }
 
 impl DirectStorage {
-    /// Opens the data file at `path`, which may grow to `length_max`.
+    /// Opens the data file at `path`, which may grow to `length_max`; or the block device there.
     pub async fn open(
         runtime: &GlommioRuntime,
         path: &Path,
@@ -67,24 +81,25 @@ impl DirectStorage {
         runtime: &GlommioRuntime,
         path: &Path,
         length_max: BlockCount,
-        open: fn(&Path) -> Result<(File, Metadata)>,
+        open: fn(&Path) -> Result<(File, Facts)>,
     ) -> Result<Self> {
         let at = path.to_path_buf();
         let opened = Ring::open(&runtime.core, thread_name(path), move || open(&at)).await;
-        let (ring, metadata) = opened.map_err(|error| {
+        let (ring, facts) = opened.map_err(|error| {
             let known = super::limits::explain(&error);
             let remedy = known.map_or("Check the limits of this process", |known| known.remedy);
             refused(path, format!("its ring cannot be made: {error}"), remedy)
         })??;
-        let length = BlockCount(metadata.len() / BLOCK_BYTES as u64);
+        let Facts { place, length, is_device, discards } = facts;
         Ok(Self {
             inner: Rc::new(Inner {
                 runtime: runtime.clone(),
                 ring,
                 path: path.to_path_buf(),
-                place: Place { device: metadata.dev(), inode: metadata.ino() },
+                place,
                 length: Cell::new(length),
-                length_max: length_max.max(length),
+                length_max: if is_device { length } else { length_max.max(length) },
+                discards: Cell::new(discards),
             }),
         })
     }
@@ -113,10 +128,18 @@ impl DirectStorage {
 
     /// Bytes free and in all of the file system.
     async fn space(&self) -> io::Result<(u64, u64)> {
+        self.aside(space_of).await
+    }
+
+    /// Makes a call that the ring has no operation for, on a thread of its own.
+    async fn aside<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&OwnedFd) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         // SAFETY: the descriptor is open for as long as the ring is held.
         let file = unsafe { BorrowedFd::borrow_raw(self.inner.ring.file()) };
         let file = file.try_clone_to_owned()?;
-        self.inner.runtime.aside(move || space_of(&file)).await?
+        self.inner.runtime.aside(move || call(&file)).await?
     }
 }
 
@@ -134,7 +157,11 @@ fn space_of(file: &OwnedFd) -> io::Result<(u64, u64)> {
 
 impl Storage for DirectStorage {
     fn geometry(&self) -> Geometry {
-        Geometry { length: self.inner.length.get(), length_max: self.inner.length_max }
+        Geometry {
+            length: self.inner.length.get(),
+            length_max: self.inner.length_max,
+            discards: self.inner.discards.get(),
+        }
     }
 
     async fn read(&self, at: BlockIndex, buffer: Buffer) -> (Buffer, Result<()>) {
@@ -188,6 +215,27 @@ impl Storage for DirectStorage {
         Ok(())
     }
 
+    async fn discard(&self, at: BlockIndex, length: BlockCount) -> Result<()> {
+        let (end, all) = (at.plus(length), self.inner.length.get());
+        assert!(end.0 <= all.0, "blocks up to {end:?} of {all:?}");
+        if self.inner.ring.is_closed() {
+            return Err(self.io_error("discard", at, libc::ESHUTDOWN).await);
+        }
+        // A hole in a data file would give away room that is reserved.
+        if !self.inner.discards.get() || length.0 == 0 {
+            return Ok(());
+        }
+        let discarded = self.aside(move |file| device::discard(file, at, length)).await;
+        match discarded.map_err(|error| error.raw_os_error().unwrap_or(libc::EIO)) {
+            Ok(()) => Ok(()),
+            Err(libc::EOPNOTSUPP) => {
+                self.inner.discards.set(false);
+                Ok(())
+            }
+            Err(errno) => Err(Error::Io { operation: "discard", at, errno }),
+        }
+    }
+
     async fn probe(&self) -> Result<()> {
         let path = CString::new(self.inner.path.as_os_str().as_bytes())
             .map_err(|_| Error::Unavailable { reason: "its path has a zero byte" })?;
@@ -221,17 +269,18 @@ impl Storage for DirectStorage {
     }
 }
 
-/// Names the drive where an operator looks at threads: `io-` and its directory, as far as it fits.
+/// Names the drive where an operator looks at threads: `io-` and its directory or device, as far as it fits.
 fn thread_name(path: &Path) -> String {
-    let directory = path.parent().and_then(Path::file_name).unwrap_or_default();
-    format!("io-{}", directory.to_string_lossy().replace('\0', ""))
+    let drive = if path.starts_with("/dev") { Some(path) } else { path.parent() };
+    let name = drive.and_then(Path::file_name).unwrap_or_default();
+    format!("io-{}", name.to_string_lossy().replace('\0', ""))
 }
 
-fn open_present(path: &Path) -> Result<(File, Metadata)> {
+fn open_present(path: &Path) -> Result<(File, Facts)> {
     open_file(path, OpenOptions::new().read(true).write(true))
 }
 
-fn create_durably(path: &Path) -> Result<(File, Metadata)> {
+fn create_durably(path: &Path) -> Result<(File, Facts)> {
     let mut options = OpenOptions::new();
     let opened = open_file(path, options.read(true).write(true).create_new(true).mode(0o600))?;
     sync_directory_of(path).map_err(|error| {
@@ -241,21 +290,32 @@ fn create_durably(path: &Path) -> Result<(File, Metadata)> {
     Ok(opened)
 }
 
-fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, Metadata)> {
+fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, Facts)> {
+    // Of what is there already, O_EXCL concerns block devices only.
     let file = options
-        .custom_flags(libc::O_DIRECT | libc::O_CLOEXEC)
+        .custom_flags(libc::O_DIRECT | libc::O_CLOEXEC | libc::O_EXCL)
         .open(path)
         .map_err(|error| refused_open(path, &error))?;
-    let metadata = file.metadata().map_err(|error| {
-        refused(path, format!("cannot be examined: {error}"), "Check the drive")
-    })?;
-    if !metadata.is_file() {
-        let reason = "is not a regular file".to_owned();
-        return Err(refused(path, reason, "Name a directory on a file system"));
-    }
-    lock(&file, path)?;
-    check_direct_io(&file, path, metadata.len())?;
-    Ok((file, metadata))
+    let unknown = |error| refused(path, format!("cannot be examined: {error}"), "Check the drive");
+    let metadata = file.metadata().map_err(unknown)?;
+    let is_device = metadata.file_type().is_block_device();
+    let length_bytes = if is_device {
+        device::length_bytes(&file).map_err(unknown)?
+    } else if metadata.is_file() {
+        lock(&file, path)?;
+        metadata.len()
+    } else {
+        let reason = "is not a regular file, nor a block device".to_owned();
+        return Err(refused(path, reason, "Name a directory on a file system, or a block device"));
+    };
+    check_direct_io(&file, path, length_bytes)?;
+    let facts = Facts {
+        place: Place { device: metadata.dev(), inode: metadata.ino() },
+        length: BlockCount(length_bytes / BLOCK_BYTES as u64),
+        is_device,
+        discards: is_device && device::discards(metadata.rdev()),
+    };
+    Ok((file, facts))
 }
 
 fn refused(path: &Path, reason: String, remedy: &str) -> Error {
@@ -264,6 +324,7 @@ fn refused(path: &Path, reason: String, remedy: &str) -> Error {
 
 fn refused_open(path: &Path, error: &io::Error) -> Error {
     let remedy = match error.raw_os_error() {
+        Some(libc::EBUSY) => return Error::InUse { path: path.to_path_buf() },
         Some(libc::EINVAL) => {
             "Its file system does not do direct I/O: use a directory on xfs or ext4, not on tmpfs \
              or an overlay"

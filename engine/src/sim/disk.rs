@@ -43,6 +43,7 @@ pub struct SimDisk {
 pub(super) struct State {
     pub(super) medium: Medium,
     pub(super) length_max: u64,
+    pub(super) discards: bool,
     prng: Prng,
     faults: Faults,
     latency: Latency,
@@ -94,6 +95,7 @@ impl SimDisk {
         let state = State {
             medium,
             length_max,
+            discards: true,
             prng: Prng::new(seed),
             faults: Faults::default(),
             latency: Latency::default(),
@@ -140,6 +142,10 @@ impl SimDisk {
 
     pub fn set_faults(&self, faults: Faults) {
         self.state.borrow_mut().faults = faults;
+    }
+    /// Without discards it is like a data file: what is not needed any more stays until it is overwritten.
+    pub fn set_discards(&self, discards: bool) {
+        self.state.borrow_mut().discards = discards;
     }
     pub fn set_latency(&self, latency: Latency) {
         self.state.borrow_mut().latency = latency;
@@ -408,6 +414,15 @@ impl State {
         };
         self.apply(step);
         self.rot_by_chance();
+        Ok(())
+    }
+
+    pub(super) fn end_discard(&mut self, id: WriteId, at: BlockIndex) -> Result<()> {
+        if self.condition.is_read_only {
+            self.apply(Step::Lose { id });
+            return Err(Error::Io { operation: "discard", at, errno: EROFS });
+        }
+        self.apply(Step::Land { id });
         Ok(())
     }
 

@@ -75,6 +75,7 @@ impl Storage for SimStorage {
         Geometry {
             length: BlockCount(state.medium.length()),
             length_max: BlockCount(state.length_max),
+            discards: state.discards,
         }
     }
 
@@ -135,6 +136,23 @@ impl Storage for SimStorage {
         }
         self.operation(delay, move |state, presence| {
             presence.and_then(|()| state.end_grow(length.0))
+        })
+    }
+
+    /// A write of zeros into the cache: a power cut may leave any part of what was there.
+    fn discard(&self, at: BlockIndex, length: BlockCount) -> impl Future<Output = Result<()>> {
+        let delay = self.delay(|latency| latency.flush.clone());
+        let write =
+            Write { at: at.0, blocks: (0..length.0).map(|_| None).collect(), is_durable: false };
+        self.runtime.note(at.0 ^ length.0);
+        let id = match self.runtime.is_alive() && self.geometry().discards {
+            true => self.disk.state.borrow_mut().submit_write(self.opening, write),
+            false => None,
+        };
+        self.operation(delay, move |state, presence| {
+            let Some(id) = id else { return presence };
+            presence.inspect_err(|_| state.abandon_write(id))?;
+            state.end_discard(id, at)
         })
     }
 

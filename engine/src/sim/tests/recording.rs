@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use super::{LENGTH, grown_disk, with_storage, write};
 use crate::seam::{Random, Storage, WriteSync};
 use crate::sim::SimDisk;
-use crate::units::BLOCK_BYTES;
+use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
 /// Writes and flushes in the manner of a journal; returns what was acknowledged, and when.
 fn recorded_journal(disk: &SimDisk, seed: u64, batches: u64) -> Vec<(usize, u64)> {
@@ -92,4 +92,27 @@ fn a_fork_costs_no_more_than_what_is_open() {
         }
     }
     assert!(most > 0, "some forks differ from what was durable");
+}
+
+#[test]
+fn what_is_discarded_may_be_lost_from_the_call_on() {
+    for (discards, left) in [(true, vec![0, 3]), (false, vec![0, 1, 2, 3])] {
+        let disk = grown_disk(15);
+        disk.set_discards(discards);
+        let recorder = disk.clone();
+        let called = with_storage(&disk, 15, |storage, _| async move {
+            join_all((0..4).map(|at| write(&storage, at, 7, WriteSync::Durable))).await;
+            recorder.record();
+            let discarding = storage.discard(BlockIndex(1), BlockCount(2));
+            let called = recorder.recorded();
+            discarding.await.expect("the disk is well");
+            storage.flush().await.expect("the disk is well");
+            called
+        });
+        let recording = disk.take_recording();
+        assert_eq!(disk.written_blocks(), left);
+        assert_eq!(recording.image_at(called, 0).written_blocks(), [0, 1, 2, 3]);
+        assert_eq!(recording.image_at(called, 1).written_blocks(), left);
+        assert_eq!(recording.image_at(recording.points(), 0).written_blocks(), left);
+    }
 }
