@@ -6,10 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
+use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::request::Reply;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Latency, Prng, SimDisk};
-use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
+use basalt_engine::units::{DriveId, DriveIndex, Key, Keyspace, SetIndex};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::{Growth, SEGMENTS_START};
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
@@ -53,6 +54,62 @@ fn wrong_reads_that_pass_lose_nothing() {
             assert_eq!(story.read("object", 1, MIB).await, Ok(()), "seed {seed}");
         });
     }
+}
+
+/// Writes objects, has a page of the index rot on the first `harmed` drives while the node is down, and waits. Says
+/// which drives the set had, and where it rotted.
+async fn rot_indexes(story: &Story, harmed: usize) -> (Vec<DriveId>, Vec<SimDisk>, Vec<Vec<u64>>) {
+    for number in 0..200 {
+        story.put(&format!("object {number}"), 10_000).await.expect("all is well");
+    }
+    story.pass(60 * SECOND).await;
+    let places = story.machine.places[0][..harmed].iter();
+    let disks: Vec<SimDisk> = places.map(|place| place.disk().expect("a drive")).collect();
+    let (members, mut blocks) = (voters(story), Vec::new());
+    for disk in &disks {
+        let storage = disk.look(&story.world);
+        let inspection = Inspection::read(&storage).await.expect("a drive");
+        blocks.push(vec![inspection.index_extents()[0].start.0 + 1]);
+    }
+    spoil(&disks, &blocks);
+    story.restart().await;
+    basalt_tests::world::inspect::verify_indexes(&story.shared.hosts()).await;
+    story.pass(120 * SECOND).await;
+    (members, disks, blocks)
+}
+
+fn voters(story: &Story) -> Vec<DriveId> {
+    let members = story.store().map(SetIndex(0)).drives.into_iter();
+    members.filter(|member| member.voting).map(|member| member.drive).collect()
+}
+
+/// The first two drives have everything without the others.
+async fn check_the_first_two(story: &Story) {
+    story.machine.places[0][2..].iter().for_each(|place| place.disk().expect("a drive").vanish());
+    for number in 0..200 {
+        assert_eq!(story.read(&format!("object {number}"), 1, 10_000).await, Ok(()), "{number}");
+    }
+}
+
+#[test]
+fn an_index_that_rots_is_repaired_from_the_other_drives() {
+    tell(1, Setting::default(), async |story: &Story| {
+        let (before, ..) = rot_indexes(story, 1).await;
+        let now = voters(story);
+        assert!(now[0] != before[0] && now[1..] == before[1..], "{now:?} after {before:?}");
+        check_the_first_two(story).await;
+    });
+}
+
+#[test]
+fn of_two_damaged_drives_nothing_is_given_up() {
+    tell(1, Setting::default(), async |story: &Story| {
+        let (before, disks, blocks) = rot_indexes(story, 2).await;
+        spoil(&disks, &blocks);
+        story.pass(300 * SECOND).await;
+        assert_eq!(voters(story), before);
+        check_the_first_two(story).await;
+    });
 }
 
 /// Drives that say, while it lasts, that they have never had any payload.

@@ -15,6 +15,8 @@
 //! `KeyState::flaw` and [`KeyState::broken_rule`] have these rules once more, apart from the steps that keep
 //! them: what breaks one is refused when it is read from a drive, and never becomes durable.
 
+mod compact;
+
 use bytes::{BufMut, BytesMut};
 use smallvec::SmallVec;
 
@@ -269,6 +271,11 @@ impl KeyState {
     /// followed is no work.
     pub fn is_settled(&self) -> bool {
         self.slots.iter().filter(|state| state.accepted.is_some()).all(|state| state.settled)
+    }
+
+    /// Whether nothing is left to do for this key, and no listing shows it.
+    pub fn is_spent(&self) -> bool {
+        self.is_settled() && !self.may_be_live(true, true)
     }
 
     /// Every record held; the payloads they name must be kept.

@@ -1,12 +1,15 @@
 //! What docs/format.md shows is what is written, and is understood: the page itself is read.
 
+mod fuzz;
+mod index;
+
 use std::fmt::Debug;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::acceptor::KeyState;
 use crate::buffer::Buffer;
-use crate::checkpoint::{Manifest, Page, Run};
+use crate::checkpoint::former::{Manifest, Run};
 use crate::checksum::{RunChecksums, seal_run, small_shard};
 use crate::format::{
     Entry, Extent, FrameKind, FrameOwner, Origin, Stored, decode_frame_header, encode_frame,
@@ -125,6 +128,7 @@ fn record() -> Record {
 #[test]
 fn the_superblock() {
     let superblock = Superblock {
+        format: 1,
         sequence: 9,
         drive: OWNER.drive,
         deployment: DeploymentId(5),
@@ -245,11 +249,13 @@ fn a_batch_of_the_journal() {
 }
 
 #[test]
-fn a_checkpoint() {
-    let mut page = Page::default();
-    page.push(&Entry::Freed { payload: PAYLOAD });
+fn a_checkpoint_of_format_1() {
+    let mut page = BytesMut::new();
+    Entry::Freed { payload: PAYLOAD }.encode_into(&mut page);
     let place = extent(8499, 1);
-    let shown = check("page", &page.encode(OWNER, place, 6, 1));
+    let written =
+        encode_frame(OWNER, FrameKind::RunPage, place.start, 6, 1, [&page[..]].into_iter());
+    let shown = check("page", &written);
     let header = decode_frame_header(OWNER, FrameKind::RunPage, place.start, &shown);
     let header = header.expect("a header");
     assert_eq!((header.sequence, header.page), (6, 1));
@@ -267,8 +273,7 @@ fn a_checkpoint() {
     assert_eq!(Manifest::decode(body), Ok(manifest));
 }
 
-#[test]
-fn the_state_of_an_acceptor() {
+fn state() -> KeyState {
     let (first, record) = (Slot::first(1), record());
     let mut state = KeyState::default();
     state.accept(first, Ballot::FAST, None, &record).expect("accepted");
@@ -276,6 +281,12 @@ fn the_state_of_an_acceptor() {
     assert!(state.certify(certificate, true));
     let ballot = Ballot { round: 3, proposer: 0x44 };
     state.prepare(first.next(), ballot, Some(certificate)).expect("promised");
+    state
+}
+
+#[test]
+fn the_state_of_an_acceptor() {
+    let state = state();
     let mut written = BytesMut::new();
     state.encode(&mut written);
     assert_eq!(KeyState::decode(&check("acceptor", &written)), Ok(state));

@@ -15,15 +15,18 @@
 mod at_once;
 mod checkpointing;
 mod compaction;
+mod former;
 pub mod inspect;
 mod opening;
+mod packing;
 mod pages;
 mod payload;
 mod protocol;
 mod readers;
-mod recall;
+mod reading;
 mod room;
 mod runs;
+mod salvage;
 mod scan;
 mod scrub;
 mod staging;
@@ -34,9 +37,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::checkpoint::Manifest;
 use crate::error::{Error, Result};
 use crate::flush::{Flushes, as_flush_failure};
+use crate::format::Extent;
 use crate::index::memory::Needs;
 use crate::index::{Freed, Index, Place};
 use crate::journal::{Journal, Mutation, Reservation};
@@ -46,16 +49,22 @@ use crate::seam::{Moment, Runtime, Storage};
 use crate::segment::Segments;
 use crate::superblock::{Copies, Superblock};
 use crate::superseded::Superseded;
+use crate::tree::Table;
+use crate::tree::piece::Missing;
+use crate::tree::run::Runs;
 use crate::turns::AT_ONCE;
 use crate::unfinished::Unfinished;
 use crate::units::{
     BlockIndex, DriveId, DriveIndex, Epoch, Incarnation, Key, OperationId, PayloadId,
 };
 pub use at_once::{Begun, Pending};
+use former::Former;
 pub use opening::Format;
 pub use readers::KEPT_FOR;
 use readers::Readers;
-use runs::Merged;
+use reading::Reader;
+pub use salvage::Salvaged;
+pub use scan::Selection;
 use scrub::Scrub;
 pub use scrub::{Pace, Scrubbed, Unsound};
 use staging::Staging;
@@ -73,15 +82,17 @@ pub struct Drive<R: Runtime, S: Storage> {
     journal: Rc<Journal<R, S>>,
     flushes: Rc<Flushes<R, S>>,
     state: RefCell<State>,
-    /// Where something is missing that the drive once held.
-    damage: Option<Error>,
     /// The newest map that the superblock has, too.
     installed: Cell<Epoch>,
     growth: Attempts,
     /// When it was last asked how much room the machine has.
     measured_at: Cell<Moment>,
     checkpoints: Attempts,
+    /// A checkpoint will come, if none does by itself.
+    will_tidy: Cell<bool>,
     merges: Attempts,
+    merge_steps: Progress,
+    discards: Attempts,
     compactions: Attempts,
 }
 
@@ -90,10 +101,15 @@ pub(crate) struct State {
     pub(crate) superblock: Superblock,
     pub(crate) index: Index,
     pub(crate) segments: Segments,
-    pub(crate) manifest: Manifest,
-    /// The number that the last checkpoint was given, or the last merged run.
+    /// The frames of the last checkpoint's manifest.
+    manifest: Vec<Extent>,
+    /// The number that the last checkpoint was given.
     checkpoints: u64,
-    merged: Option<Merged>,
+    /// While the drive is of format 1.
+    former: Option<Former>,
+    /// Where something is missing that the drive once held; and the page, if it is one.
+    damage: Option<Error>,
+    lost_page: Option<Missing>,
     staging: BTreeMap<PayloadId, Staging>,
     /// Shards that were ever staged in this life.
     stagings: u64,
@@ -155,8 +171,7 @@ impl Attempts {
 impl<R: Runtime, S: Storage> Drop for Drive<R, S> {
     fn drop(&mut self) {
         let State { index, superblock, .. } = self.state.get_mut();
-        let mut index =
-            std::mem::replace(index, Index::new(superblock.set, superblock.position, 0));
+        let mut index = std::mem::replace(index, opening::index_of(superblock, Runs::default(), 0));
         let runtime = self.runtime.clone();
         self.runtime.spawn(async move {
             while index.forget(AT_ONCE) {
@@ -194,8 +209,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 | Request::ClaimClosing { .. }
                 | Request::Status
         );
-        if !reads_only && let Some(damage) = &self.damage {
-            return Err(damage.clone());
+        if !reads_only {
+            self.check_sound()?;
         }
         let reply = self.dispatch(request).await?;
         // What was fenced meanwhile answers nothing.
@@ -236,11 +251,15 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::DoubtShard { payload, key } => self.doubt_shard(payload, key).await,
             Request::List(request) => self.list(&request).await,
             Request::Fingerprint(request) => self.fingerprint(&request).await,
-            Request::Scan { after, limit } => self.scan(after, limit).await,
+            Request::Scan { after, limit } => self.scan(Selection::All, after, limit).await,
             Request::HashRange { after, limit } => self.hash_range(after, limit).await,
-            Request::Unsettled { after, limit } => self.unsettled(after, limit).await,
-            Request::Relocated { after, limit } => self.relocated(after, limit).await,
-            Request::Orphans { after, limit } => self.orphans(after, limit).await,
+            Request::Unsettled { after, limit } => {
+                self.scan(Selection::Unsettled, after, limit).await
+            }
+            Request::Relocated { after, limit } => {
+                self.unnamed(Table::Relocated, after, limit).await
+            }
+            Request::Orphans { after, limit } => self.unnamed(Table::Orphans, after, limit).await,
             Request::CloseBucket { incarnation } => self.close_bucket(incarnation).await,
             Request::ClaimClosing { incarnation, by } => {
                 self.state.borrow_mut().claim_closing(incarnation, by);
@@ -258,14 +277,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub async fn probe(&self) -> Result<()> {
         self.journal.check()?;
         self.storage.probe().await?;
-        self.check_superblock().await
+        self.check_superblock(self.id()).await
     }
 
     /// Whether the superblock is still there that this drive has written. Where several are written while one is read,
     /// its copies may look as if they had nothing to do with each other: what is gone is gone at the next look, too.
-    async fn check_superblock(&self) -> Result<()> {
+    async fn check_superblock(&self, of: DriveId) -> Result<()> {
         for _ in 0..SUPERBLOCK_LOOKS {
-            if Copies::read(&*self.storage).await?.are_of(self.id()) {
+            if Copies::read(&*self.storage).await?.are_of(of) {
                 return Ok(());
             }
         }
@@ -301,8 +320,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// What is missing, if the drive lost something it once held.
-    pub fn damaged(&self) -> Option<&Error> {
-        self.damage.as_ref()
+    pub fn damaged(&self) -> Option<Error> {
+        self.state.borrow().damage.clone()
     }
 
     /// Memory that the index takes, about.
@@ -310,15 +329,23 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow().index.memory_bytes()
     }
 
+    /// Whether a checkpoint or a merge is under way.
+    pub fn is_writing_index(&self) -> bool {
+        self.checkpoints.running.get() || self.merges.running.get()
+    }
+
     /// Shards that stand here, whether or not anything names them.
     pub fn payload_count(&self) -> usize {
-        self.state.borrow().index.held_count() as usize
+        self.state.borrow().index.counts.totals().held as usize
     }
 
     /// Whether a record that is here names the payload, and it is not here, or would not outlive a power cut now.
     pub fn lacks(&self, payload: PayloadId) -> bool {
-        let state = self.state.borrow();
-        // What stands in runs alone is durable.
+        let mut state = self.state.borrow_mut();
+        if !state.index.recall_at_once(&Needs::payload(&payload)) {
+            // What stands in runs alone is durable.
+            return false;
+        }
         let held = state.index.sound(payload).map(|held| held.mutation);
         let is_durable = held.is_some_and(|mutation| mutation <= self.journal.durable_reached());
         state.index.is_named(payload) && !is_durable
@@ -341,7 +368,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.flushes.fail(error.clone());
         self.growth.finished.fail(error.clone());
         self.compactions.finished.fail(error.clone());
-        self.merges.finished.fail(error.clone());
+        self.merge_steps.fail(error.clone());
         self.checkpoints.finished.fail(error);
         self.storage.give_up();
     }
@@ -352,6 +379,26 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return Err(Error::Unavailable { reason: "the drive is closing" });
         }
         Ok(())
+    }
+
+    /// Fails where nothing may change any more.
+    fn check_sound(&self) -> Result<()> {
+        self.check_open()?;
+        self.damaged().map_or(Ok(()), Err)
+    }
+
+    fn reader(&self) -> Reader<'_, S, impl AsyncFn()> {
+        let (durable, turn) = (self.journal.durable_reached(), async || self.leave_a_turn().await);
+        Reader { storage: &*self.storage, state: &self.state, durable, turn }
+    }
+
+    /// Sees to it that everything is at hand that `needs` names, until the caller waits for something else.
+    async fn recall(&self, needs: &Needs<'_>) -> Result<()> {
+        self.reader().recall(needs).await
+    }
+
+    async fn recall_payload(&self, payload: PayloadId) -> Result<()> {
+        self.recall(&Needs::payload(&payload)).await
     }
 
     /// Whether it was formatted and not yet marked as formed.
@@ -370,7 +417,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// it had in flight must not land under the next opening.
     pub async fn close(self: &Rc<Self>) -> Result<()> {
         self.state.borrow_mut().closing = true;
-        let closed = match self.damage {
+        let closed = match self.damaged() {
             Some(_) => Ok(()),
             None => self.checkpoint().await,
         };
@@ -385,6 +432,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         !self.journal.is_writing()
             && !self.checkpoints.running.get()
             && !self.merges.running.get()
+            && !self.discards.running.get()
             && !self.growth.running.get()
             && !self.compactions.running.get()
             && self.state.borrow().staging.values().all(|staging| staging.in_flight == 0)
@@ -417,7 +465,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             self.recall(needs).await?;
             let seen = self.journal.room_seen();
             let (entries, bytes) = bound(&self.state.borrow());
-            if let Some(reservation) = self.journal.try_reserve(entries, bytes)? {
+            if let Some(reservation) = self.try_reserve(entries, bytes)? {
                 return Ok(reservation);
             }
             if in_line.is_none() {
@@ -428,6 +476,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
             self.start_checkpoint();
             self.journal.room_after(seen).await?;
+        }
+    }
+
+    /// `None`: not before a checkpoint. Where these fail, only the journal is a limit: deletions may make room.
+    fn try_reserve(&self, entries: usize, bytes: usize) -> Result<Option<Reservation<R, S>>> {
+        match self.state.borrow().index.is_overfull() && self.checkpoints.failure().is_none() {
+            true => Ok(None),
+            false => self.journal.try_reserve(entries, bytes),
         }
     }
 
@@ -444,24 +500,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         urgent: bool,
     ) -> u64 {
         let number = self.journal.append(reservation, mutation, urgent);
-        if self.journal.is_half_full()
-            && self.checkpoints.recent_failure(self.runtime.now()).is_none()
-        {
-            self.start_checkpoint();
+        if self.journal.is_half_full() || self.state.borrow().index.wants_checkpoint() {
+            self.try_checkpoint();
         }
+        self.tidy_up();
         number
-    }
-
-    fn start_checkpoint(self: &Rc<Self>) {
-        let drive = Rc::clone(self);
-        self.run_once(|drive| &drive.checkpoints, async move {
-            let result = drive.write_checkpoint().await;
-            match &result {
-                Ok(()) => drive.merge_runs(),
-                Err(error) => tracing::warn!(%error, "a checkpoint failed"),
-            }
-            result
-        });
     }
 
     /// Does `work` in a task of its own, unless it is done already. Should it end in the middle, because it
@@ -480,29 +523,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 attempts(&drive).running.set(false);
                 drive.fence(Error::Unavailable { reason: "a task of the drive failed" });
             });
+            // Whoever began it may be in the middle of a step, and have things at hand.
+            drive.leave_a_turn().await;
             let result = work.await;
             unfinished.done();
             attempts(&drive).finish(result, drive.runtime.now());
             drive.journal.announce_room();
         });
-    }
-
-    /// Writes a checkpoint that covers everything durable at the time of the call.
-    pub async fn checkpoint(self: &Rc<Self>) -> Result<()> {
-        if let Some(damage) = &self.damage {
-            return Err(damage.clone());
-        }
-        let running = u64::from(self.checkpoints.running.get());
-        let wanted = self.checkpoints.finished.reached() + running + 1;
-        loop {
-            self.journal.check()?;
-            let finished = self.checkpoints.finished.reached();
-            if finished >= wanted {
-                return self.checkpoints.failure().map_or(Ok(()), Err);
-            }
-            self.start_checkpoint();
-            self.checkpoints.finished.wait(finished + 1).await?;
-        }
     }
 
     /// Appends a mutation that was applied as number `number`, unless it is empty.

@@ -1,19 +1,19 @@
-//! What a drive knows: an ordered map of keys, and a table of payloads. What of it is in memory, and what stands
-//! in runs alone, is [`memory`]'s business: here everything is in memory that a call is about.
+//! What a drive knows: its keys and its payloads, as [`rows`] of a [`crate::tree`]. Whatever a call is about was
+//! recalled before, with no wait in between ([`memory`]).
 //!
 //! Plain synchronous state; `drive` makes its changes durable and holds replies back until they
-//! are. Keys and payloads change only through [`Index::update`] and the methods below, which keep
-//! what is derived from them:
-//! - `unsettled`: the keys whose records are not settled;
-//! - the number of records that name a payload, over all keys. A record names those payloads of
+//! are. Keys and payloads change only through [`Index::update`] and the methods below, which change in the same step
+//! all that follows from them, so that nobody ever has to go through all of them ([`audit`] does, to see that it is so):
+//! - which keys are not settled, and which have work pending;
+//! - the records that name a payload, over all keys. A record names those payloads of
 //!   which this drive holds a shard. One whose kind is `Relocated` names none: its payloads belong
 //!   to the records of another key;
-//! - `orphans`: payloads that are here and named by no record, and apart from them `relocated`:
+//! - the orphans: payloads that are here and named by no record, and apart from them the relocated ones:
 //!   those whose key says that they belong to another key, whose record names them elsewhere or
-//!   lists them in a manifest, and those that a manifest of their own key lists. Where that key is not in memory
+//!   lists them in a manifest, and those that a manifest of their own key lists. Where that key is not at hand
 //!   they are among the orphans, until somebody asks for these;
-//! - how much each bucket has ([`crate::usage`]);
-//! - what changed since the last checkpoint.
+//! - which payloads stand in which segment;
+//! - how much there is of everything ([`counts`]).
 //!
 //! When the last record that names a payload goes, the payload is freed if that record was decided
 //! and is superseded by one that is settled. Otherwise (its operation lost the slot, or may still
@@ -21,104 +21,42 @@
 //! frees it once it has proved that nothing needs it. So it does where the record may be a version
 //! that is kept in a key of its own, which this drive has not learned.
 
-mod changed;
+pub mod audit;
+pub mod counts;
 pub mod list;
 pub mod memory;
 mod names;
 pub mod range;
-pub mod reading;
+mod recent;
 mod replay;
-pub mod window;
+pub mod rows;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::rc::Rc;
 
-use bytes::Bytes;
-pub use changed::Changed;
-use memory::Memory;
+use counts::Counts;
 use names::{may_be_kept, names, superseding};
 pub use names::{payloads_here, tells_of};
+use recent::Recent;
+pub use rows::{Held, Payload, Place};
+use rows::{Marks, marks_of_key, payload_name, table_of};
 use smallvec::SmallVec;
 
 use crate::acceptor::KeyState;
-use crate::checksum::RUN_BLOCKS;
-use crate::format::{Entry, Origin, Stored};
+use crate::format::Stored;
 use crate::record::Record;
-use crate::request::Digest;
-use crate::units::{BlockCount, Incarnation, Key, Keyspace, PayloadId, SetIndex};
-use crate::usage::{Usage, Usages};
-
-/// Where a payload stands.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Place {
-    /// In the journal, with a copy in memory until a checkpoint packs it.
-    Journal {
-        checksum: u64,
-        bytes: Bytes,
-    },
-    Stored(Stored),
-}
-
-impl Place {
-    /// The entry that makes a payload stand here.
-    pub fn entry(&self, payload: PayloadId, origin: Origin) -> Entry {
-        match self {
-            Self::Journal { checksum, bytes } => {
-                Entry::Small { payload, origin, checksum: *checksum, bytes: bytes.clone() }
-            }
-            Self::Stored(stored) => Entry::Placed { payload, origin, stored: stored.clone() },
-        }
-    }
-}
-
-/// A payload that is here.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Held {
-    pub origin: Origin,
-    pub place: Place,
-    /// The mutation that put it there.
-    pub mutation: u64,
-}
-
-impl Held {
-    /// Bytes of the blocks that have to be read to verify it, about.
-    pub fn read_bytes(&self) -> u64 {
-        let blocks = match &self.place {
-            Place::Journal { bytes, .. } => BlockCount::covering(bytes.len().max(1) as u64).0,
-            Place::Stored(Stored::Packed { bytes, .. }) => {
-                BlockCount::covering(u64::from(*bytes).max(1)).0
-            }
-            Place::Stored(Stored::Runs { data_blocks, .. }) => {
-                data_blocks + data_blocks.div_ceil(RUN_BLOCKS)
-            }
-        };
-        BlockCount(blocks).bytes()
-    }
-}
-
-/// A payload that is here, or that a record wants here, or both.
-#[derive(Default, Debug)]
-pub struct Payload {
-    /// The keys whose records name it, one for each record.
-    pub names: SmallVec<[Key; 1]>,
-    pub held: Option<Held>,
-    /// As in [`KeyEntry`].
-    used: Cell<bool>,
-}
+use crate::request::{Digest, SmallShard};
+use crate::superblock::Regions;
+use crate::tree::memtable::Memtable;
+use crate::tree::{Table, Tree};
+use crate::units::{BLOCK_BYTES, Incarnation, Key, Keyspace, PayloadId, SetIndex};
 
 struct KeyEntry {
+    /// Empty where the key is not there.
     state: KeyState,
     /// The last mutation of the state that a reply has to wait for.
     mutation: u64,
-    /// Whether anybody asked for it since it was last looked at.
-    used: Cell<bool>,
-}
-
-impl KeyEntry {
-    fn of(state: KeyState) -> Self {
-        Self { state, mutation: 0, used: Cell::default() }
-    }
 }
 
 /// What went out of the table with a change, and has to be freed.
@@ -134,211 +72,191 @@ pub struct Updated<T> {
 pub struct Index {
     set: SetIndex,
     position: u8,
-    keys: BTreeMap<Key, KeyEntry>,
-    payloads: BTreeMap<PayloadId, Payload>,
-    unsettled: BTreeSet<Key>,
-    orphans: BTreeSet<PayloadId>,
-    relocated: BTreeSet<PayloadId>,
-    closed: BTreeSet<Incarnation>,
-    /// Payloads whose only place is the journal, and their bytes.
-    in_journal: BTreeSet<PayloadId>,
+    regions: Regions,
+    /// Rows are set here alone; others write and merge its runs, and read its pages.
+    pub tree: Tree,
+    pub counts: Counts,
+    keys: Recent<Key, KeyEntry>,
+    payloads: Recent<PayloadId, Payload>,
+    /// Payloads whose only place is the journal, with the mutations that put them there; and their bytes.
+    in_journal: BTreeMap<PayloadId, (u64, SmallShard)>,
     in_journal_bytes: u64,
     /// Payloads that are here and were found to be wrong: kept, but as good as missing. A restart
     /// forgets them.
     doubted: BTreeSet<PayloadId>,
-    /// Of all payloads that are here.
-    payload_bytes: u64,
-    /// `None` while the runs of a drive are read: what they hold is no change.
-    changed: Option<Changed>,
-    /// Bytes that a run of everything would take, about.
-    run_bytes: u64,
-    key_count: u64,
-    /// Payloads that are here.
-    held_count: u64,
-    usages: Usages,
-    memory: Memory,
-}
-
-/// Where the slots of an absent key begin. Purging tombstones will raise it.
-pub const GENERATION: u32 = 0;
-
-/// Bytes of a payload's entry in a run, about.
-const PAYLOAD_ENTRY_BYTES: u64 = 128;
-
-/// What a damaged drive could not read when it was opened was not counted, and may turn up nevertheless.
-fn count_down(count: &mut u64, by: u64) {
-    *count = count.saturating_sub(by);
+    memory_limit: u64,
+    /// Room for the value of a row.
+    value: Vec<u8>,
 }
 
 impl Index {
-    /// The empty index of the drive at `position` of set `set`.
-    /// It takes about `memory_bytes` of memory.
-    pub fn new(set: SetIndex, position: u8, memory_bytes: u64) -> Self {
+    /// The index in `tree` of the drive at `position` of set `set`, whose counts are still to be read back.
+    pub fn new(
+        set: SetIndex,
+        position: u8,
+        regions: Regions,
+        tree: Tree,
+        memory_limit: u64,
+    ) -> Self {
         Self {
             set,
             position,
-            keys: BTreeMap::new(),
-            payloads: BTreeMap::new(),
-            unsettled: BTreeSet::new(),
-            orphans: BTreeSet::new(),
-            relocated: BTreeSet::new(),
-            closed: BTreeSet::new(),
-            in_journal: BTreeSet::new(),
+            regions,
+            counts: Counts::default(),
+            keys: Recent::new(tree.salt()),
+            payloads: Recent::new(tree.salt()),
+            tree,
+            in_journal: BTreeMap::new(),
             in_journal_bytes: 0,
             doubted: BTreeSet::new(),
-            payload_bytes: 0,
-            changed: None,
-            run_bytes: 0,
-            key_count: 0,
-            held_count: 0,
-            usages: Usages::default(),
-            memory: Memory::of(memory_bytes),
+            memory_limit,
+            value: Vec::new(),
         }
     }
 
     pub fn key(&self, key: &Key) -> Option<&KeyState> {
-        let entry = self.keys.get(key)?;
-        entry.used.set(true);
-        Some(&entry.state)
+        Some(&self.keys.recalled(key).state).filter(|state| !state.is_empty())
     }
 
-    /// The mutation that a reply about `key` waits for.
+    /// The mutation that a reply about `key` waits for. What is not at hand is durable.
     pub fn mutation_of(&self, key: &Key) -> u64 {
         self.keys.get(key).map_or(0, |entry| entry.mutation)
     }
 
     /// A reply about `key` waits for `mutation` from now on.
     pub fn set_mutation(&mut self, key: &Key, mutation: u64) {
-        if let Some(entry) = self.keys.get_mut(key) {
-            entry.mutation = entry.mutation.max(mutation);
-        }
+        let entry = self.keys.recalled_mut(key);
+        entry.mutation = entry.mutation.max(mutation);
     }
 
     /// Changes the state of `key` and everything that follows from it.
     pub fn update<T>(&mut self, key: &Key, change: impl FnOnce(&mut KeyState) -> T) -> Updated<T> {
-        self.change(key, change, KeyState::broken_rule)
-    }
-
-    /// As [`Self::update`], for a change that may break no rule of which `broken` tells.
-    fn change<T>(
-        &mut self,
-        key: &Key,
-        change: impl FnOnce(&mut KeyState) -> T,
-        broken: fn(&KeyState, &KeyState) -> Option<&'static str>,
-    ) -> Updated<T> {
-        assert!(self.knows_key(key), "{key:?} is to be changed, and stands in runs alone");
-        let old = self.keys.get(key).map(|entry| {
-            entry.used.set(true);
-            &entry.state
-        });
-        let mut state = old.cloned().unwrap_or_default();
+        let before = &self.keys.recalled(key).state;
+        let mut state = before.clone();
         let result = change(&mut state);
-        let absent = KeyState::default();
-        let before = old.unwrap_or(&absent);
         if *before == state {
             return Updated { result, changed: false, freed: Freed::new() };
         }
-        if let Some(rule) = broken(&state, before) {
+        if let Some(rule) = state.broken_rule(before) {
             panic!("{rule}: {key:?} would become {state:?} after {before:?}");
         }
-        let before = old.map(|old| names(old, self.set, self.position)).unwrap_or_default();
-        count_down(&mut self.run_bytes, old.map_or(0, |old| run_bytes(key, old)));
-        self.run_bytes += run_bytes(key, &state);
-        self.usages.change(key, old, &state);
+        Updated { result, changed: true, freed: self.replace(key, state) }
+    }
+
+    /// The key is not there from now on. What it named becomes an orphan.
+    pub fn purge(&mut self, key: &Key) -> Freed {
+        self.replace(key, KeyState::default())
+    }
+
+    fn replace(&mut self, key: &Key, state: KeyState) -> Freed {
+        let old = &self.keys.recalled(key).state;
+        let before = names(old, self.set, self.position);
         let after = names(&state, self.set, self.position);
-        for payload in after.iter().flat_map(|at| &at.payloads) {
-            assert!(self.knows_payload(*payload), "{payload} is named, and stands in runs alone");
-            self.payloads.entry(*payload).or_default().names.push(key.clone());
-            self.orphans.remove(payload);
-            self.relocated.remove(payload);
-        }
-        let superseding = superseding(old, &state);
-        self.note_settled(key, state.is_settled());
-        self.note_changed(|changed| changed.keys.insert(key.clone()));
-        match self.keys.get_mut(key) {
-            Some(entry) => entry.state = state,
-            None => {
-                self.keys.insert(key.clone(), KeyEntry::of(state));
-                self.key_count += 1;
-            }
-        }
-        let mut freed = Freed::new();
         // A completion may have chosen a part that is overwritten after that: whether anything needs
         // its payload is for the layer above to say.
-        let superseding = superseding.filter(|_| key.space() != Keyspace::Parts);
+        let superseding = superseding(old, &state).filter(|_| key.space() != Keyspace::Parts);
+        self.set_key(key, state);
+        let mut added: SmallVec<[PayloadId; 2]> =
+            after.iter().flat_map(|named| named.payloads.iter().copied()).collect();
+        let mut freed = Freed::new();
         for named in &before {
             let superseded = superseding.is_some_and(|slot| named.slot < slot);
             let decided =
                 named.certified && superseded && !may_be_kept(key, named, &before, &after);
             for &payload in &named.payloads {
-                freed.extend(self.unname(payload, key, decided).map(|held| (payload, held)));
+                match added.iter().position(|other| *other == payload) {
+                    Some(stays) => drop(added.swap_remove(stays)),
+                    None => freed.extend(Some(payload).zip(self.unname(payload, key, decided))),
+                }
             }
         }
-        Updated { result, changed: true, freed }
+        for payload in added {
+            self.change_payload(payload, |entry| entry.names.push(key.clone()));
+        }
+        freed
     }
 
-    fn note_settled(&mut self, key: &Key, settled: bool) {
-        if settled {
-            self.unsettled.remove(key);
-        } else if !self.unsettled.contains(key) {
-            self.unsettled.insert(key.clone());
+    fn set_key(&mut self, key: &Key, state: KeyState) {
+        let KeyEntry { state: old, mutation } = self.keys.recalled(key);
+        let (from, to) = (table_of(old), table_of(&state));
+        if let Some(table) = from.filter(|_| from != to) {
+            self.tree.set(table.subject(key.as_bytes()), true, None);
         }
+        if let Some(table) = to {
+            self.value.clear();
+            state.encode_compact(key.bucket(), &mut self.value);
+            self.tree.set(table.subject(key.as_bytes()), from == to, Some(&self.value));
+        }
+        set_marks(&mut self.tree, marks_of_key(key, old), marks_of_key(key, &state));
+        self.counts.change_key(key, old, &state);
+        self.keep_key(key, KeyEntry { state, mutation: *mutation });
+    }
+
+    /// Changes what is known of `payload` and everything that follows from it.
+    fn change_payload<T>(
+        &mut self,
+        payload: PayloadId,
+        change: impl FnOnce(&mut Payload) -> T,
+    ) -> T {
+        let mut entry = self.payload(payload).clone();
+        let result = change(&mut entry);
+        self.set_payload(payload, entry);
+        result
+    }
+
+    fn set_payload(&mut self, payload: PayloadId, mut entry: Payload) {
+        let unnamed = entry.held.as_ref().filter(|_| entry.names.is_empty());
+        entry.is_relocated = unnamed.is_some_and(|held| entry.is_relocated || self.is_told(held));
+        let old = self.payloads.recalled(&payload);
+        self.value.clear();
+        entry.encode(payload, &mut self.value);
+        let value = (!entry.is_empty()).then_some(&self.value[..]);
+        self.tree.set(Table::Payloads.subject(&payload_name(payload)), !old.is_empty(), value);
+        let marks = |entry: &Payload| entry.marks(payload, &self.regions);
+        set_marks(&mut self.tree, marks(old), marks(&entry));
+        self.counts.change_payload(&self.regions, old, &entry);
+        if old.held.is_some()
+            && old.stored().is_none()
+            && let Some((_, shard)) = self.in_journal.remove(&payload)
+        {
+            self.in_journal_bytes -= shard.bytes.len() as u64;
+        }
+        match &entry.held {
+            Some(Held { place: Place::Journal { checksum, bytes }, mutation, .. }) => {
+                self.in_journal_bytes += bytes.len() as u64;
+                let shard = SmallShard { checksum: *checksum, bytes: bytes.clone() };
+                self.in_journal.insert(payload, (*mutation, shard));
+            }
+            Some(_) => {}
+            None => drop(self.doubted.remove(&payload)),
+        }
+        self.keep_payload(payload, entry);
     }
 
     /// One record of `key` less names `payload`. Gives it out where that frees it.
     fn unname(&mut self, payload: PayloadId, key: &Key, decided: bool) -> Option<Held> {
-        let entry = self.payloads.get_mut(&payload).expect("a named payload is in the table");
-        let name = entry.names.iter().position(|name| name == key).expect("it was named");
-        entry.names.swap_remove(name);
-        if !entry.names.is_empty() {
-            return None;
-        }
-        if entry.held.is_none() {
-            self.payloads.remove(&payload);
-            return None;
-        }
-        if decided {
-            return self.remove_held(payload);
-        }
-        self.note_orphan(payload);
-        None
+        self.change_payload(payload, |entry| {
+            let name = entry.names.iter().position(|name| name == key).expect("it was named");
+            entry.names.remove(name);
+            entry.held.take_if(|_| decided && entry.names.is_empty())
+        })
     }
 
-    /// An unnamed payload is an orphan, unless its key says that it was relocated: then it belongs
-    /// to a record that this drive may not know yet, or to a manifest.
-    pub fn note_orphan(&mut self, payload: PayloadId) {
-        if self.is_relocated(payload) {
-            self.orphans.remove(&payload);
-            self.relocated.insert(payload);
-        } else {
-            self.orphans.insert(payload);
-        }
-    }
-
-    /// Whether the key under which `payload` was staged, or one of its archives, says that it belongs to another
-    /// key, or that a manifest may list it. Only what is in memory is asked.
+    /// Whether the key under which `payload` was staged is at hand, and says that it belongs to another key, or that a
+    /// manifest may list it. Its archives may say so as well.
     pub fn is_relocated(&self, payload: PayloadId) -> bool {
-        let Some(Held { origin, .. }) = self.held(payload) else { return false };
-        let tells = |state: &KeyState| tells_of(state, origin.operation);
-        self.key(&origin.key).is_some_and(tells) || self.archives_of(&origin.key).any(tells)
+        self.held(payload).is_some_and(|held| self.is_told(held))
     }
 
-    /// `payload` was relocated, as a key says that need not be in memory.
+    fn is_told(&self, Held { origin, .. }: &Held) -> bool {
+        self.keys.get(&origin.key).is_some_and(|entry| tells_of(&entry.state, origin.operation))
+    }
+
+    /// `payload` was relocated, as a key says that need not be at hand.
     pub fn note_relocated(&mut self, payload: PayloadId) {
-        if self.orphans.remove(&payload) {
-            self.relocated.insert(payload);
+        if !self.payload(payload).is_relocated {
+            self.change_payload(payload, |entry| entry.is_relocated = true);
         }
-    }
-
-    /// What became of former versions of an object, where `key` is its key: their archives.
-    fn archives_of(&self, key: &Key) -> impl Iterator<Item = &KeyState> {
-        let prefix = self.archives_prefix(key);
-        let from = prefix.clone().map(|prefix| (Bound::Included(prefix), Bound::Unbounded));
-        let found = from.map(|from| self.keys.range(from)).into_iter().flatten();
-        let is_own = move |key: &Key| {
-            prefix.as_ref().is_some_and(|prefix| key.as_bytes().starts_with(prefix.as_bytes()))
-        };
-        found.take_while(move |(key, _)| is_own(key)).map(|(_, entry)| &entry.state)
     }
 
     /// What the keys of the archives of `key` begin with, if it may have some.
@@ -349,13 +267,11 @@ impl Index {
         wanted.then(prefix)
     }
 
-    pub fn payload(&self, payload: PayloadId) -> Option<&Payload> {
-        self.payloads.get(&payload)
+    pub fn payload(&self, payload: PayloadId) -> &Payload {
+        self.payloads.recalled(&payload)
     }
     pub fn held(&self, payload: PayloadId) -> Option<&Held> {
-        let entry = self.payloads.get(&payload)?;
-        entry.used.set(true);
-        entry.held.as_ref()
+        self.payload(payload).held.as_ref()
     }
     /// The payload, if it is here and was not found to be wrong.
     pub fn sound(&self, payload: PayloadId) -> Option<&Held> {
@@ -369,208 +285,129 @@ impl Index {
         self.held(payload).is_some() && self.doubted.insert(payload)
     }
     pub fn is_named(&self, payload: PayloadId) -> bool {
-        self.payloads.get(&payload).is_some_and(|entry| !entry.names.is_empty())
+        !self.payload(payload).names.is_empty()
     }
 
     /// `payload` is here now. What was here under its name before comes back.
     pub fn hold(&mut self, payload: PayloadId, held: Held) -> Option<Held> {
-        assert!(self.knows_payload(payload), "{payload} comes, and stands in runs alone");
-        let before = self.remove_held(payload);
-        if let Place::Journal { bytes, .. } = &held.place {
-            self.in_journal.insert(payload);
-            self.in_journal_bytes += bytes.len() as u64;
-        }
-        self.run_bytes += PAYLOAD_ENTRY_BYTES;
-        self.payload_bytes += held.read_bytes();
-        self.held_count += 1;
-        let entry = self.payloads.entry(payload).or_default();
-        entry.held = Some(held);
-        if entry.names.is_empty() {
-            self.note_orphan(payload);
-        }
-        self.note_changed(|changed| changed.payloads.insert(payload));
-        before
+        self.doubted.remove(&payload);
+        self.change_payload(payload, |entry| entry.held.replace(held))
     }
 
     /// Gives up `payload`, which no record may name (I13).
     pub fn free(&mut self, payload: PayloadId) -> Option<Held> {
         assert!(!self.is_named(payload), "payload {payload} is to be freed, and a record names it");
-        self.remove_held(payload)
+        self.change_payload(payload, |entry| entry.held.take())
     }
 
     /// The payload that mutation `mutation` put into the journal now stands at `stored`. Says
     /// whether it was still there.
     pub fn repack(&mut self, payload: PayloadId, mutation: u64, stored: Stored) -> bool {
-        let Some(held) = self.payloads.get_mut(&payload).and_then(|entry| entry.held.as_mut())
-        else {
-            return false;
-        };
-        let Place::Journal { checksum, bytes } = &held.place else { return false };
-        if held.mutation != mutation {
-            return false;
-        }
-        let is_same = matches!(stored, Stored::Packed { checksum: packed, bytes: length, .. }
-            if packed == *checksum && length as usize == bytes.len());
+        let found = self.in_journal.get(&payload).filter(|(by, _)| *by == mutation);
+        let Some((_, shard)) = found else { return false };
+        let is_same = matches!(stored, Stored::Packed { checksum, bytes, .. }
+            if checksum == shard.checksum && bytes as usize == shard.bytes.len());
         assert!(is_same, "payload {payload} was packed as something else: {stored:?}");
-        self.in_journal_bytes -= bytes.len() as u64;
-        self.in_journal.remove(&payload);
-        held.place = Place::Stored(stored);
+        self.set_place(payload, stored);
         true
     }
 
     /// The payload that stood at `before` now stands at `stored`. Says whether it still stood there.
     pub fn move_to(&mut self, payload: PayloadId, before: &Stored, stored: Stored) -> bool {
-        let entry = self.payloads.get_mut(&payload).and_then(|entry| entry.held.as_mut());
-        let Some(Place::Stored(from)) = entry.map(|held| &mut held.place) else { return false };
-        if from != before {
+        if self.payload(payload).stored() != Some(before) {
             return false;
         }
-        let is_copy = stored.may_be_copy_of(from);
-        assert!(is_copy, "payload {payload} was copied as something else: {stored:?} of {from:?}");
-        *from = stored;
-        self.note_changed(|changed| changed.payloads.insert(payload));
+        let is_copy = stored.may_be_copy_of(before);
+        assert!(
+            is_copy,
+            "payload {payload} was copied as something else: {stored:?} of {before:?}"
+        );
+        self.set_place(payload, stored);
         true
     }
 
-    /// `payload` is not here any more.
-    fn remove_held(&mut self, payload: PayloadId) -> Option<Held> {
-        let entry = self.payloads.get_mut(&payload)?;
-        let held = entry.held.take()?;
-        if entry.names.is_empty() {
-            self.payloads.remove(&payload);
-        }
-        if let Place::Journal { bytes, .. } = &held.place {
-            self.in_journal.remove(&payload);
-            self.in_journal_bytes -= bytes.len() as u64;
-        }
-        count_down(&mut self.run_bytes, PAYLOAD_ENTRY_BYTES);
-        count_down(&mut self.payload_bytes, held.read_bytes());
-        count_down(&mut self.held_count, 1);
-        self.doubted.remove(&payload);
-        self.orphans.remove(&payload);
-        self.relocated.remove(&payload);
-        self.note_changed(|changed| changed.payloads.insert(payload));
-        Some(held)
+    fn set_place(&mut self, payload: PayloadId, stored: Stored) {
+        self.change_payload(payload, |entry| {
+            entry.held.as_mut().expect("it is here").place = Place::Stored(stored);
+        });
     }
 
     pub fn is_closed(&self, bucket: Incarnation) -> bool {
-        self.closed.contains(&bucket)
+        self.counts.is_closed(bucket)
     }
-    /// Says whether that changed anything.
-    pub fn set_closed(&mut self, bucket: Incarnation, closed: bool) -> bool {
-        self.note_changed(|changed| changed.buckets.insert(bucket));
-        if closed { self.closed.insert(bucket) } else { self.closed.remove(&bucket) }
+    pub fn set_closed(&mut self, bucket: Incarnation, closed: bool) {
+        self.counts.set_closed(bucket, closed);
     }
 
-    /// What this drive says of `key`, and the mutation that has to be durable before it does.
+    /// What this drive says of `key`, but for what its map says; and the mutation that has to be durable before it
+    /// does.
     pub fn digest(&self, key: &Key) -> (Digest, u64) {
-        let Some(entry) = self.keys.get(key) else {
-            return (Digest { generation: GENERATION, ..Digest::default() }, 0);
-        };
-        self.digest_of(entry)
-    }
-
-    fn digest_of(&self, entry: &KeyEntry) -> (Digest, u64) {
-        let wait_for = Cell::new(entry.mutation);
-        let has_shards = |record: &Record| self.has_shards(record, &wait_for);
-        let digest = entry.state.digest(GENERATION, has_shards);
+        let KeyEntry { state, mutation } = self.keys.recalled(key);
+        let wait_for = Cell::new(*mutation);
+        let digest = state.digest(0, |record| match state.is_settled() {
+            true => self.still_has_shards(record, &wait_for),
+            false => self.has_shards(record, &wait_for),
+        });
         (digest, wait_for.get())
     }
 
     /// Whether every shard that `record` asks of this drive is here; raises `wait_for` to the
     /// mutations that put them here.
     pub fn has_shards(&self, record: &Record, wait_for: &Cell<u64>) -> bool {
-        !record.needs_payload()
-            || payloads_here(record, self.set, self.position).iter().all(|payload| {
-                let held = self.sound(*payload);
-                wait_for.set(wait_for.get().max(held.map_or(0, |held| held.mutation)));
-                // Asked of what stands in runs alone only where that is sure to be here.
-                held.is_some() || !(self.is_doubted(*payload) || self.knows_payload(*payload))
-            })
+        self.wanted_by(record).all(|payload| self.has_shard(payload, wait_for))
     }
 
-    pub fn unsettled_after(&self, after: Option<&Key>) -> impl Iterator<Item = &Key> {
-        self.unsettled.range((beyond(after.cloned()), Bound::Unbounded))
-    }
-    pub fn keys_after(&self, after: Option<&Key>) -> impl Iterator<Item = (&Key, &KeyState)> {
-        self.entries_after(after).map(|(key, entry)| (key, &entry.state))
-    }
-    fn entries_after(&self, after: Option<&Key>) -> impl Iterator<Item = (&Key, &KeyEntry)> {
-        self.keys.range((beyond(after.cloned()), Bound::Unbounded))
-    }
-    pub fn orphans_after(&self, after: Option<PayloadId>) -> impl Iterator<Item = PayloadId> {
-        self.orphans.range((beyond(after), Bound::Unbounded)).copied()
-    }
-    pub fn relocated_after(&self, after: Option<PayloadId>) -> impl Iterator<Item = PayloadId> {
-        self.relocated.range((beyond(after), Bound::Unbounded)).copied()
-    }
-    pub fn payloads_after(
-        &self,
-        after: Option<PayloadId>,
-    ) -> impl Iterator<Item = (PayloadId, &Payload)> {
-        self.payloads
-            .range((beyond(after), Bound::Unbounded))
-            .map(|(payload, entry)| (*payload, entry))
-    }
-    /// As [`Self::payloads_after`], with `first` itself.
-    pub fn payloads_from(&self, first: PayloadId) -> impl Iterator<Item = (PayloadId, &Payload)> {
-        self.payloads.range(first..).map(|(payload, entry)| (*payload, entry))
+    /// As [`Self::has_shards`], of a record that is settled: what is not at hand is as it was then.
+    fn still_has_shards(&self, record: &Record, wait_for: &Cell<u64>) -> bool {
+        self.wanted_by(record).all(|payload| match self.payloads.get(&payload) {
+            Some(_) => self.has_shard(payload, wait_for),
+            None => !self.is_doubted(payload),
+        })
     }
 
-    /// How much the buckets behind `after` have, of those that have something.
-    pub fn usages_after(
-        &self,
-        after: Option<Incarnation>,
-    ) -> impl Iterator<Item = (Incarnation, Usage)> {
-        self.usages.after(after)
+    fn wanted_by(&self, record: &Record) -> impl Iterator<Item = PayloadId> {
+        let wanted = record.needs_payload().then(|| payloads_here(record, self.set, self.position));
+        wanted.into_iter().flatten()
     }
-    pub fn key_count(&self) -> u64 {
-        self.key_count
+
+    fn has_shard(&self, payload: PayloadId, wait_for: &Cell<u64>) -> bool {
+        let held = self.sound(payload);
+        wait_for.set(wait_for.get().max(held.map_or(0, |held| held.mutation)));
+        held.is_some()
     }
-    pub fn held_count(&self) -> u64 {
-        self.held_count
-    }
-    pub fn unsettled_count(&self) -> usize {
-        self.unsettled.len()
-    }
-    /// Bytes that a run of everything would take, about.
-    pub fn run_bytes(&self) -> u64 {
-        self.run_bytes
-    }
-    /// Payloads whose only place is the journal.
-    pub fn in_journal(&self) -> &BTreeSet<PayloadId> {
+
+    /// Payloads whose only place is the journal, with the mutations that put them there.
+    pub fn in_journal(&self) -> &BTreeMap<PayloadId, (u64, SmallShard)> {
         &self.in_journal
-    }
-    pub fn in_journal_bytes(&self) -> u64 {
-        self.in_journal_bytes
     }
     /// Bytes that are read to verify every payload that is here, about.
     pub fn payload_bytes(&self) -> u64 {
-        self.payload_bytes
+        let in_journal = self.in_journal_bytes.max((self.in_journal.len() * BLOCK_BYTES) as u64);
+        self.counts.totals().stored_bytes + in_journal
     }
 
-    /// From now on it is noted what changes.
-    pub fn note_changes(&mut self) {
-        self.changed.get_or_insert_default();
-    }
-    fn note_changed(&mut self, note: impl FnOnce(&mut Changed) -> bool) {
-        self.changed.as_mut().map(note);
+    /// Sets aside all that has changed, for a checkpoint: with the runs it is the index of this very moment.
+    pub fn freeze(&mut self) -> Rc<Memtable> {
+        self.counts.write_to(&mut self.tree);
+        self.tree.freeze()
     }
 
-    /// Forgets the first `count` keys and payloads. Says whether there are more. What is left is no index.
+    /// Forgets `count` things of each kind. Says whether there are more. What is left is no index.
     pub fn forget(&mut self, count: usize) -> bool {
-        let forget = |_| self.keys.pop_first().is_some() | self.payloads.pop_first().is_some();
-        (0..count).all(forget)
+        self.keys.shrink_to(0, count, |_| true)
+            | self.payloads.shrink_to(0, count, |_| true)
+            | self.tree.forget(count)
     }
 }
 
-fn beyond<T>(after: Option<T>) -> Bound<T> {
-    after.map_or(Bound::Unbounded, Bound::Excluded)
-}
-
-/// Bytes of a key's entry in a run.
-fn run_bytes(key: &Key, state: &KeyState) -> u64 {
-    (key.as_bytes().len() + state.encoded_bytes() + 16) as u64
+fn set_marks(tree: &mut Tree, before: Marks, mut after: Marks) {
+    for mark in before {
+        match after.iter().position(|other| *other == mark) {
+            Some(stays) => drop(after.swap_remove(stays)),
+            None => tree.set(mark, true, None),
+        }
+    }
+    after.into_iter().for_each(|mark| tree.set(mark, false, Some(&[])));
 }
 
 #[cfg(test)]

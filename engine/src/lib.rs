@@ -31,6 +31,7 @@ pub mod sim;
 pub mod subset;
 pub mod superblock;
 pub mod superseded;
+pub mod tree;
 pub mod turns;
 pub mod unfinished;
 pub mod units;

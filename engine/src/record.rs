@@ -6,6 +6,7 @@
 //! accessors therefore never fail. It is of version 2 only if it says what version 1 cannot.
 
 mod annex;
+mod compact;
 mod layout;
 
 use bytes::{BufMut, Bytes, BytesMut};

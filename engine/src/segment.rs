@@ -1,6 +1,6 @@
 //! The segments of a drive: large regions, filled append-only and reclaimed whole.
 //!
-//! Nothing here is stored. The table of payloads and the manifest say what is live; from them
+//! Nothing here is stored. The counts of the index and its manifest say what is live; from them
 //! [`Segments::take_over`] derives everything when a drive opens, and goes on filling segments behind
 //! their last live byte, so that a kill leaks no space.
 //!
@@ -10,7 +10,7 @@
 //! - An extent lies within one segment. Segments that do not exist yet (`max` counts those that
 //!   growth can reach) are never handed out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::checksum::{RUN_BLOCKS, extent_blocks};
 use crate::error::{Error, Result};
@@ -24,10 +24,12 @@ pub enum Stream {
     Payload = 0,
     /// Small payloads, packed.
     Packed = 1,
-    /// Index runs and manifests.
+    /// Short runs of the index, and manifests.
     Index = 2,
+    /// Long runs of the index, which last.
+    Merged = 3,
 }
-const STREAMS: usize = 3;
+const STREAMS: usize = 4;
 
 /// A segment behind whose last live byte less than this part of it is free is not filled up.
 const WORTH_FILLING: u64 = 16;
@@ -71,48 +73,10 @@ pub struct Segments {
     partial: BTreeSet<usize>,
     /// Segments in which nothing is live, but which may not be reused yet.
     dying: BTreeSet<usize>,
+    /// Segments that became empty, of which the device was not told; and the one of which it is being told.
+    emptied: BTreeSet<usize>,
+    discarding: Option<usize>,
     open: [Option<usize>; STREAMS],
-}
-
-/// Something live: its first byte on the drive, and its length in bytes.
-pub type Piece = (u64, u64);
-
-const WRONG_EXTENT: &str = "extent of a payload or run";
-/// Pieces that begin in the same so many bytes are sorted together.
-const SORTED_BYTES: u64 = 4 << 20;
-
-/// Everything that is live on a drive, collected in any order and given out in that of the drive.
-#[derive(Default)]
-pub struct Live {
-    parts: BTreeMap<u64, Vec<Piece>>,
-    /// Where the last piece ends that was given out.
-    end: u64,
-}
-
-impl Live {
-    pub fn add(&mut self, from: u64, bytes: u64) {
-        if bytes > 0 {
-            self.parts.entry(from / SORTED_BYTES).or_default().push((from, bytes));
-        }
-    }
-
-    pub fn add_extent(&mut self, extent: &Extent) {
-        self.add(extent.start.offset_bytes(), extent.length.bytes());
-    }
-
-    /// The next pieces. Fails where two overlap.
-    pub fn take_next(&mut self) -> Result<Option<Vec<Piece>>> {
-        let Some((_, mut pieces)) = self.parts.pop_first() else { return Ok(None) };
-        pieces.sort_unstable();
-        for &(from, bytes) in &pieces {
-            if from < self.end {
-                let at = BlockIndex(from / BLOCK_BYTES as u64);
-                return Err(Error::Corrupt { what: WRONG_EXTENT, at });
-            }
-            self.end = from + bytes;
-        }
-        Ok(Some(pieces))
-    }
 }
 
 impl Segments {
@@ -125,6 +89,8 @@ impl Segments {
             empty: BTreeSet::new(),
             partial: BTreeSet::new(),
             dying: BTreeSet::new(),
+            emptied: BTreeSet::new(),
+            discarding: None,
             open: [None; STREAMS],
         }
     }
@@ -146,21 +112,18 @@ impl Segments {
         BlockCount(self.start.0 + segments * self.length.0)
     }
 
-    /// Takes over what is live when a drive opens, part by part as [`Live`] gives it out.
-    pub fn take_over(&mut self, live: &[Piece]) -> Result<()> {
-        for &(from, bytes) in live {
-            let at = BlockIndex(from / BLOCK_BYTES as u64);
-            let index = self.segment_of(at).filter(|index| {
-                let start = self.start_of(*index).offset_bytes();
-                from >= start && from + bytes <= start + self.length.bytes()
-            });
-            let index = index.ok_or(Error::Corrupt { what: WRONG_EXTENT, at })?;
-            let end = from + bytes - self.start_of(index).offset_bytes();
-            let segment = &mut self.table[index];
-            segment.live_bytes += bytes;
-            segment.filled = end.div_ceil(BLOCK_BYTES as u64);
-            self.empty.remove(&index);
-        }
+    /// Takes over what is live when a drive opens: `bytes` bytes of one segment, none of them behind byte `end` of
+    /// the drive.
+    pub fn take_over(&mut self, end: u64, bytes: u64) -> Result<()> {
+        let at = BlockIndex(end.saturating_sub(1) / BLOCK_BYTES as u64);
+        let fits = |index: &usize| self.start_of(*index).offset_bytes() + bytes <= end;
+        let index = self.segment_of(at).filter(fits);
+        let index = index.ok_or(Error::Corrupt { what: "extent of a payload or run", at })?;
+        let filled = at.0 + 1 - self.start_of(index).0;
+        let segment = &mut self.table[index];
+        segment.live_bytes += bytes;
+        segment.filled = segment.filled.max(filled);
+        self.empty.remove(&index);
         Ok(())
     }
 
@@ -240,7 +203,7 @@ impl Segments {
         assert!(segment.live_bytes >= bytes, "segment {index} has fewer live bytes");
         segment.live_bytes -= bytes;
         segment.freed_by = segment.freed_by.max(freed_by);
-        if segment.live_bytes == 0 {
+        if bytes > 0 && segment.live_bytes == 0 {
             self.dying.insert(index);
         }
     }
@@ -300,11 +263,11 @@ impl Segments {
 
     /// Segments that nothing uses, those that growth can reach included.
     pub fn empty_count(&self) -> usize {
-        self.empty.len() + (self.max - self.table.len())
+        self.empty_here() + (self.max - self.table.len())
     }
     /// Empty segments that exist.
     pub fn empty_here(&self) -> usize {
-        self.empty.len()
+        self.empty.len() + usize::from(self.discarding.is_some())
     }
     /// Segments that exist.
     pub fn count(&self) -> usize {
@@ -347,9 +310,23 @@ impl Segments {
             if !segment.open {
                 partial.remove(&index);
                 empty.insert(index);
+                self.emptied.insert(index);
             }
             false
         });
+    }
+
+    /// A segment that has become empty, unless it is about to be needed. It is not used until [`Self::end_discard`].
+    pub fn begin_discard(&mut self, durable: u64) -> Option<Extent> {
+        assert!(self.discarding.is_none(), "one segment is discarded at a time");
+        self.collect(durable);
+        let index = (self.empty.len() > STREAMS).then(|| self.emptied.pop_last())??;
+        assert!(self.empty.remove(&index), "segment {index} is to be discarded, and is in use");
+        self.discarding = Some(index);
+        Some(Extent { start: self.start_of(index), length: self.length })
+    }
+    pub fn end_discard(&mut self) {
+        self.empty.extend(self.discarding.take());
     }
 
     fn available(&self, stream: Stream) -> BlockCount {
@@ -373,6 +350,7 @@ impl Segments {
         };
         self.partial.remove(&next);
         self.empty.remove(&next);
+        self.emptied.remove(&next);
         if let Some(index) = self.open[stream as usize].replace(next) {
             self.table[index].open = false;
             self.note_partial(index);
@@ -478,31 +456,21 @@ mod tests {
         here(segments.allocate_runs(100, BlockCount(600), 0));
     }
 
-    fn rebuild(segments: &mut Segments, pieces: &[Piece]) -> Result<()> {
-        let mut live = Live::default();
-        pieces.iter().for_each(|(from, bytes)| live.add(*from, *bytes));
-        while let Some(next) = live.take_next()? {
-            segments.take_over(&next)?;
-        }
+    fn rebuild(segments: &mut Segments, spans: &[(u64, u64)]) -> Result<()> {
+        spans.iter().try_for_each(|(from, bytes)| segments.take_over(from + bytes, *bytes))?;
         segments.go_on();
         Ok(())
     }
 
     #[test]
-    fn a_rebuilt_drive_goes_on_behind_what_is_live_and_finds_overlaps() {
+    fn a_rebuilt_drive_goes_on_behind_what_is_live_and_finds_what_is_in_no_segment() {
         let byte = |block: u64| block * BLOCK_BYTES as u64;
         let mut first = segments(3, 3);
         rebuild(&mut first, &[(byte(710), byte(1)), (byte(100) + 5, 10)]).expect("sound");
         assert_eq!(first.empty_here(), 1);
         let next = here(first.allocate(Stream::Packed, BlockCount(1), NO_RESERVE, 0));
         assert_eq!(next.start.0, 101);
-        for wrong in [
-            &[(byte(100), 10), (byte(100) + 9, 1)][..],
-            &[(byte(1023), byte(2)), (byte(1024), 1)],
-            &[(byte(699), byte(2))],
-            &[(byte(99), 1)],
-            &[(byte(1900), 1)],
-        ] {
+        for wrong in [&[(byte(699), byte(2))], &[(byte(99), 1)], &[(byte(1900), 1)]] {
             assert!(rebuild(&mut segments(3, 3), wrong).is_err(), "{wrong:?}");
         }
     }

@@ -8,7 +8,9 @@
 use crate::buffer::Buffer;
 use crate::checksum::crc64;
 use crate::error::{Error, Result};
-use crate::format::{Extent, FORMAT, Fields, FrameOwner, map_bytes, put_map};
+use crate::format::{
+    Extent, FORMAT, FORMER_FORMAT, Fields, FrameOwner, Span, Stored, map_bytes, put_map,
+};
 use crate::record::{read_u16, read_u32, read_u64, read_u128};
 use crate::request::SetMap;
 use crate::seam::{Storage, WriteSync};
@@ -41,6 +43,20 @@ pub struct Regions {
     pub segment_length: BlockCount,
 }
 
+impl Regions {
+    /// The number of the segment that holds all of a span, if one does.
+    pub fn segment_of(&self, (from, bytes): Span) -> Option<u32> {
+        let from = from.checked_sub(self.segments_start.offset_bytes())?;
+        let length = self.segment_length.bytes();
+        u32::try_from(from / length).ok().filter(|_| from % length + bytes <= length)
+    }
+
+    /// Whether something can stand there.
+    pub fn have(&self, stored: &Stored) -> bool {
+        stored.spans().all(|span| self.segment_of(span).is_some())
+    }
+}
+
 /// Where a drive's durable state begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Root {
@@ -70,6 +86,8 @@ pub struct SetCount {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Superblock {
+    /// Of the checkpoint.
+    pub format: u16,
     /// Counts the updates of the superblock.
     pub sequence: u64,
     pub drive: DriveId,
@@ -100,7 +118,7 @@ impl Superblock {
         let mut buffer = Buffer::zeroed(BlockCount(1));
         let mut put = |at: usize, bytes: &[u8]| buffer[at..at + bytes.len()].copy_from_slice(bytes);
         put(0, MAGIC);
-        put(8, &FORMAT.to_le_bytes());
+        put(8, &self.format.to_le_bytes());
         put(10, &[copy as u8, if self.forming { FORMING } else { 0 }]);
         put(12, &(LENGTH as u32).to_le_bytes());
         put(16, &self.drive.0.to_le_bytes());
@@ -139,7 +157,7 @@ impl Superblock {
         let sound = block.len() == BLOCK_BYTES
             && &block[..8] == MAGIC
             && read_u64(block, CRC_AT) == crc64(&block[..CRC_AT])
-            && read_u16(block, 8) == FORMAT
+            && (FORMER_FORMAT..=FORMAT).contains(&read_u16(block, 8))
             && usize::from(block[10]) == copy
             && read_u32(block, 12) as usize == LENGTH
             && read_u64(block, 56) == COPIES[copy].0;
@@ -158,6 +176,7 @@ impl Superblock {
         let journal = extent(80)?;
         let journal_at = BlockIndex(read_u64(block, 152));
         let superblock = Self {
+            format: read_u16(block, 8),
             sequence: read_u64(block, 48),
             drive: DriveId(read_u128(block, 16)),
             deployment: DeploymentId(read_u128(block, 32)),
@@ -288,6 +307,7 @@ mod tests {
 
     fn sample(sequence: u64) -> Superblock {
         Superblock {
+            format: FORMAT,
             sequence,
             drive: DriveId(1),
             deployment: DeploymentId(2),

@@ -4,12 +4,9 @@
 //! Only what is known to be decided counts. A version that is being archived may count twice for a moment, as the
 //! head of its key and in the archive.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
 use crate::acceptor::KeyState;
 use crate::record::Kind;
-use crate::units::{Incarnation, Key, Keyspace};
+use crate::units::{Key, Keyspace};
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Usage {
@@ -26,7 +23,7 @@ pub struct Usage {
 
 impl Usage {
     /// What one key adds to its bucket.
-    fn of(key: &Key, state: &KeyState) -> Self {
+    pub(crate) fn of(key: &Key, state: &KeyState) -> Self {
         let is_object = match key.space() {
             Keyspace::Objects => true,
             Keyspace::Versions => false,
@@ -43,48 +40,11 @@ impl Usage {
     }
 
     pub fn plus(self, other: Self) -> Self {
-        self.combine(other, |one, other| one + other)
-    }
-
-    /// What a damaged drive could not read when it was opened was not counted, and may turn up nevertheless.
-    fn minus(self, other: Self) -> Self {
-        self.combine(other, u64::saturating_sub)
-    }
-
-    fn combine(self, other: Self, with: fn(u64, u64) -> u64) -> Self {
         Self {
-            objects: with(self.objects, other.objects),
-            versions: with(self.versions, other.versions),
-            markers: with(self.markers, other.markers),
-            bytes: with(self.bytes, other.bytes),
+            objects: self.objects + other.objects,
+            versions: self.versions + other.versions,
+            markers: self.markers + other.markers,
+            bytes: self.bytes + other.bytes,
         }
-    }
-}
-
-/// The usage of every bucket that has something.
-#[derive(Default, Debug)]
-pub(crate) struct Usages(BTreeMap<Incarnation, Usage>);
-
-impl Usages {
-    /// The state of `key` was `before`, and is `now`.
-    pub(crate) fn change(&mut self, key: &Key, before: Option<&KeyState>, now: &KeyState) {
-        let before = before.map(|state| Usage::of(key, state)).unwrap_or_default();
-        let now = Usage::of(key, now);
-        if before == now {
-            return;
-        }
-        let bucket = self.0.entry(key.bucket()).or_default();
-        *bucket = bucket.plus(now).minus(before);
-        if *bucket == Usage::default() {
-            self.0.remove(&key.bucket());
-        }
-    }
-
-    pub(crate) fn after(
-        &self,
-        after: Option<Incarnation>,
-    ) -> impl Iterator<Item = (Incarnation, Usage)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.0.range((from, Bound::Unbounded)).map(|(bucket, usage)| (*bucket, *usage))
     }
 }

@@ -4,6 +4,7 @@
 
 mod report;
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::mpsc;
@@ -103,44 +104,59 @@ async fn read(runtime: &GlommioRuntime, question: &Question) -> basalt_engine::R
     let storage = DirectStorage::open(runtime, &file, BlockCount::default()).await?;
     let inspection = Inspection::read(&storage).await?;
     let mut answer = Answer::default();
-    match &question.target {
+    let mut read = match &question.target {
         None => describe_drive(&inspection, &mut answer).await,
-        Some(target) => describe_object(&inspection, target, &mut answer),
-    }
-    if let Some(damage) = inspection.damage() {
-        answer.wrong.push(format!("it lost something that it once held: {damage}"));
-    }
+        Some(target) => describe_object(&inspection, target, &mut answer).await,
+    };
     if question.verify {
-        let verified = inspection.verify().await;
-        answer.text.push_str(&report::verified(&verified));
-        let faults = verified.faults.len();
-        if faults > 0 {
-            answer.wrong.push(format!("{faults} of {} payloads are corrupt", verified.payloads));
-        }
+        read = read.and(verify(&inspection, &mut answer).await);
+    }
+    match inspection.damage() {
+        Some(damage) => answer.wrong.push(format!("it lost something that it once held: {damage}")),
+        None => read?,
     }
     Ok(answer)
 }
 
-async fn describe_drive<S: Storage>(inspection: &Inspection<'_, S>, answer: &mut Answer) {
+async fn verify<S: Storage>(
+    inspection: &Inspection<'_, S>,
+    answer: &mut Answer,
+) -> basalt_engine::Result<()> {
+    let verified = inspection.verify().await?;
+    answer.text.push_str(&report::verified(&verified));
+    let faults = verified.faults.len();
+    if faults > 0 {
+        answer.wrong.push(format!("{faults} of {} payloads are corrupt", verified.payloads));
+    }
+    answer.wrong.extend(inspection.audit().await?.map(|wrong| format!("in its index {wrong}")));
+    Ok(())
+}
+
+async fn describe_drive<S: Storage>(
+    inspection: &Inspection<'_, S>,
+    answer: &mut Answer,
+) -> basalt_engine::Result<()> {
     let batches = inspection.batches().await;
-    let mut keys = report::Keys::default();
-    each_key(inspection, |key, digest| keys.count(key, digest));
     let copies = inspection.copies().iter().flatten().count();
     answer.text.push_str(&report::superblock(inspection.superblock(), copies));
-    answer.text.push_str(&report::journal(inspection.manifest(), &batches));
-    answer.text.push_str(&report::segments(inspection.segments()));
+    answer.text.push_str(&report::journal(inspection.checkpoint(), &batches));
+    answer.text.push_str(&report::segments(inspection.segments().into_iter()));
+    let mut keys = report::Keys::default();
+    each_key(inspection, |key, digest| keys.count(key, digest)).await?;
     answer.text.push_str(&report::keys(&keys));
+    Ok(())
 }
 
 /// All lives of the object's bucket that this drive knows keys of. The bucket's record tells which
 /// of them is current; it stands on the drives of set 0 alone.
-fn describe_object<S: Storage>(
+async fn describe_object<S: Storage>(
     inspection: &Inspection<'_, S>,
     target: &Target,
     answer: &mut Answer,
-) {
+) -> basalt_engine::Result<()> {
     let current = inspection
         .key(&bucket::bucket_key(&target.bucket))
+        .await?
         .and_then(|digest| digest.slots.last().cloned())
         .and_then(|slot| slot.accepted)
         .and_then(|(_, record)| bucket::incarnation_of(&record));
@@ -155,7 +171,8 @@ fn describe_object<S: Storage>(
         if object.is_some_and(is_target) && current.is_none_or(|i| i == key.bucket()) {
             found.push((key.clone(), digest.clone()));
         }
-    });
+    })
+    .await?;
     let name = format!("{}/{}", target.bucket, target.key);
     if current.is_none() && !found.is_empty() {
         answer.text.push_str(
@@ -172,20 +189,31 @@ fn describe_object<S: Storage>(
             Keyspace::Versions => format!("{name} (a former version)"),
             _ => name.clone(),
         };
+        let records = digest.slots.iter().filter_map(|slot| slot.accepted.as_ref());
+        let mut places = BTreeMap::new();
+        for layout in records.flat_map(|(_, record)| record.payloads()) {
+            let held = inspection.payload(layout.payload).await?;
+            places.extend(held.map(|held| (layout.payload, held.place)));
+        }
         answer.text.push_str(&report::object(&name, key.bucket(), &digest, position, |payload| {
-            inspection.payload(payload).map(|held| held.place.clone())
+            places.get(&payload).cloned()
         }));
     }
+    Ok(())
 }
 
-fn each_key<S: Storage>(inspection: &Inspection<'_, S>, mut visit: impl FnMut(&Key, &Digest)) {
-    let mut page = inspection.keys(None, PAGE_KEYS);
+async fn each_key<S: Storage>(
+    inspection: &Inspection<'_, S>,
+    mut visit: impl FnMut(&Key, &Digest),
+) -> basalt_engine::Result<()> {
+    let mut page = inspection.keys(None, PAGE_KEYS).await?;
     while let Some((last, _)) = page.last() {
         for (key, digest) in &page {
             visit(key, digest);
         }
-        page = inspection.keys(Some(&last.clone()), PAGE_KEYS);
+        page = inspection.keys(Some(&last.clone()), PAGE_KEYS).await?;
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -133,7 +133,7 @@ pub async fn payload_blocks(runtime: &SimRuntime, disk: &SimDisk) -> Result<Vec<
         Place::Stored(Stored::Packed { at, .. }) => vec![at.0],
         Place::Journal { .. } => Vec::new(),
     };
-    let payloads = inspection.payloads(None, usize::MAX);
+    let payloads = inspection.payloads(None, usize::MAX).await?;
     Ok(payloads.iter().flat_map(|(_, held)| blocks(&held.place)).collect())
 }
 
@@ -146,8 +146,14 @@ async fn what_is_wrong(
     let mut wrong = inspect::unrest(&shared.hosts(), &shared.witness, false).await;
     for (position, place) in machine.places[0].iter().enumerate() {
         let storage = place.disk().expect("it was formatted").look(runtime);
-        let verified = match Inspection::read(&storage).await {
-            Ok(inspection) => inspection.verify().await,
+        let read = async {
+            let inspection = Inspection::read(&storage).await?;
+            let found = (inspection.verify().await?, inspection.audit().await?);
+            inspection.damage().map_or(Ok(found), Err)
+        };
+        let verified = match read.await {
+            Ok((verified, None)) => verified,
+            Ok((_, Some(finding))) => panic!("drive {position}: {finding}"),
             Err(error) => {
                 wrong.push(format!("drive {position}: {error}"));
                 continue;

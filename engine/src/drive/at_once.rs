@@ -5,7 +5,6 @@
 //! A request that has to wait before it may begin (for room in the journal), that reads the storage, or
 //! that a drive in its present state refuses, goes the long way: nothing was done then.
 
-use std::cell::Cell;
 use std::rc::Rc;
 
 use super::{Drive, State};
@@ -15,6 +14,7 @@ use crate::journal::Reservation;
 use crate::record::Record;
 use crate::request::{Reply, Request};
 use crate::seam::{Runtime, Storage};
+use crate::turns::AT_ONCE;
 
 /// How far a request came within the call.
 #[derive(Debug)]
@@ -44,12 +44,12 @@ impl Pending {
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Does as much of a request as needs no waiting.
     pub fn begin(self: &Rc<Self>, request: Request) -> Begun {
-        if self.check_open().is_err() || self.damage.is_some() {
+        if self.check_sound().is_err() {
             return Begun::Later(request);
         }
         let pending = match request {
             Request::Digest { key, payload: false } => {
-                if self.state.borrow().index.missing_for_digest(&key).is_some() {
+                if !self.recall_at_once(&Needs::digest(&key)) {
                     return Begun::Later(Request::Digest { key, payload: false });
                 }
                 let (digest, wait_for) = self.state.borrow().digest(&key);
@@ -81,10 +81,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let Pending { wait_for, reply, lacking } = pending;
         self.durable(wait_for).await?;
         let Some(record) = lacking else { return Ok(reply) };
-        let wait_for = Cell::new(0);
-        let has_shards = self.state.borrow().index.has_shards(&record, &wait_for);
-        self.durable(wait_for.get()).await?;
-        Ok(Reply::Accepted { has_shards })
+        self.accepted(&record).await
     }
 
     /// Does what `request` asks, in memory and at once. There is `room` for what it appends.
@@ -119,13 +116,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Has a record taken for settled only if all payloads are here that the request lists: they need not be in memory
     /// together.
     async fn without_doubt(self: &Rc<Self>, mut request: Request) -> Result<Request> {
-        if let Request::Certify { settled, listed, .. } = &mut request
-            && self.state.borrow().index.is_partial()
-        {
-            for payload in std::mem::take(listed) {
-                self.recall_payload(payload).await?;
-                *settled &= self.state.borrow().index.sound(payload).is_some();
-            }
+        if let Request::Certify { settled, listed, .. } = &mut request {
+            let (here, _) = self.which_are_here(&std::mem::take(listed)).await?;
+            *settled &= !here.contains(&false);
         }
         Ok(request)
     }
@@ -133,11 +126,18 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Room for what `request` appends, where that is there now, with all that the request needs in memory, and the
     /// request is within its limits.
     fn reserve_at_once(self: &Rc<Self>, request: &Request) -> Option<Reservation<R, S>> {
-        if self.state.borrow().index.missing(&needs_of(request)).is_some() {
+        let needs = needs_of(request);
+        if needs.payloads.len() > AT_ONCE || !self.recall_at_once(&needs) {
             return None;
         }
         let (entries, bytes) = self.state.borrow().bound_of(request);
-        self.journal.try_reserve(entries, bytes).ok().flatten()
+        self.try_reserve(entries, bytes).ok().flatten()
+    }
+
+    fn recall_at_once(&self, needs: &Needs<'_>) -> bool {
+        let index = &mut self.state.borrow_mut().index;
+        index.make_room(self.journal.durable_reached());
+        index.recall_at_once(needs)
     }
 }
 

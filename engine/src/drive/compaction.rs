@@ -1,4 +1,5 @@
-//! Compaction: what lives in mostly dead segments moves together, so that they become empty.
+//! Compaction: what lives in mostly dead segments moves together, so that they become empty. The index says
+//! what stands in each, and less than half of it lives: so it costs less than it frees, however large the drive is.
 //!
 //! Payload is copied with its checksums verified, flushed, and then journaled at its new place; the
 //! old one is given up when that is durable. What changed hands meanwhile stays as it is. Payload
@@ -6,26 +7,28 @@
 
 use std::rc::Rc;
 
+use futures_util::future::join_all;
+
 use super::payload::{block_of, place_of_run};
 use super::verify::{small_is_sound, verified_run};
 use super::{Drive, RETRY, State};
 use crate::checksum::{RUN_BLOCKS, checksum_block};
 use crate::error::Result;
 use crate::format::{Extent, Stored};
-use crate::index::Place;
 use crate::index::memory::Needs;
+use crate::index::rows::{payload_of, segment_name};
 use crate::journal::Mutation;
 use crate::seam::{Runtime, Storage, WriteSync};
+use crate::tree::Table;
+use crate::tree::scan::Scan;
 use crate::turns;
-use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, PayloadId};
+use crate::units::{BLOCK_BYTES, PayloadId};
 
-/// Segments that one round empties, at most; more where all payloads have to be read to find what stands in them.
+/// Segments that one round empties, at most.
 const SEGMENTS_AT_ONCE: usize = 4;
-const SEGMENTS_BY_READING: usize = 64;
-/// Payloads looked at between two steps of others: little is done with each.
-const LOOK_AT_ONCE: usize = 2048;
-/// Payloads that are moved before others are looked for.
-const MOVED_AT_ONCE: usize = 4096;
+/// Payloads that are moved before others are looked for, and small ones that are read side by side.
+const MOVED_AT_ONCE: usize = 512;
+const SIDE_BY_SIDE: usize = 16;
 /// Bytes copied between two flushes, about.
 const COPY_BYTES: u64 = 8 << 20;
 /// Compaction begins when fewer than one segment of so many is empty.
@@ -42,14 +45,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Begins to compact where segments run short and there is something to gain.
     pub(super) fn compact_if_short(self: &Rc<Self>) {
         let is_due = self.compactions.since(self.runtime.now()) >= RETRY;
-        if is_due && self.is_short() {
+        if is_due && self.check_sound().is_ok() && self.is_short() {
             self.start_compaction();
         }
     }
 
     /// Compacts until segments are not short any more, or nothing is to be gained.
     pub async fn compact(self: &Rc<Self>) -> Result<()> {
-        self.check_open()?;
+        self.check_sound()?;
         let finished = self.compactions.finished.reached();
         self.start_compaction();
         self.compactions.finished.wait(finished + 1).await?;
@@ -60,7 +63,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let drive = Rc::clone(self);
         self.run_once(|drive| &drive.compactions, async move {
             let mut result = drive.compact_round().await;
-            while result.is_ok() && drive.is_short() && drive.check_open().is_ok() {
+            while result.is_ok() && drive.is_short() && drive.check_sound().is_ok() {
                 let before = drive.state.borrow().segments.empty_count();
                 result = drive.compact_round().await;
                 if drive.state.borrow().segments.empty_count() <= before {
@@ -82,46 +85,57 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Empties the segments in which least is alive.
     async fn compact_round(self: &Rc<Self>) -> Result<()> {
-        let draining = {
-            let mut state = self.state.borrow_mut();
-            let most = match state.index.is_partial() {
-                // There has to be room for what is moved.
-                true => (state.segments.empty_count() / 2).min(SEGMENTS_BY_READING),
-                false => 0,
-            };
-            state.segments.drain_sparse(most.max(SEGMENTS_AT_ONCE))
-        };
+        let draining = self.state.borrow_mut().segments.drain_sparse(SEGMENTS_AT_ONCE);
         let result = self.drain(&draining).await;
         self.state.borrow_mut().segments.end_drain(&draining);
+        self.state.borrow_mut().segments.collect(self.journal.durable_reached());
         result
     }
 
-    /// Moves what stands in `draining`, as it is found among all that is here.
+    /// Moves what stands in `draining`, durably.
     async fn drain(self: &Rc<Self>, draining: &[Extent]) -> Result<()> {
-        let mut found = Vec::new();
-        let mut from = PayloadId::default();
+        for segment in draining {
+            self.move_payloads(*segment).await?;
+        }
+        self.durable(self.journal.last()).await?;
+        let is_drained = |extent: Extent| draining.iter().any(|it| it.contains(extent.start));
+        let mut pieces = self.state.borrow().pieces();
+        pieces.retain(|piece| is_drained(piece.extent()));
+        for piece in &pieces {
+            self.move_piece(piece).await?;
+        }
+        let is_named = {
+            let state = self.state.borrow();
+            state.index.tree.retired().iter().chain(&state.manifest).copied().any(is_drained)
+        };
+        if is_named { self.checkpoint().await } else { Ok(()) }
+    }
+
+    async fn move_payloads(self: &Rc<Self>, segment: Extent) -> Result<()> {
+        let number = self.state.borrow().superblock.regions.segment_of(segment.span());
+        let name = segment_name(number.expect("it is a segment"));
+        let mut places = Scan::of(&[Table::Places], &name).within(&name);
         loop {
-            let (here, until) = self.payloads_from(from, LOOK_AT_ONCE).await?;
-            for (payload, held) in &here {
-                if let Place::Stored(stored) = &held.place
-                    && stands_in(stored, draining)
-                {
-                    found.push((*payload, stored_bytes(stored)));
-                }
+            self.check_sound()?;
+            let payloads = self.reader().next(&mut places, MOVED_AT_ONCE, payload_of).await?;
+            if payloads.is_empty() {
+                return Ok(());
             }
-            let next = until.and_then(|until| until.0.checked_add(1));
-            if next.is_none() || found.len() >= MOVED_AT_ONCE {
-                self.move_all(&std::mem::take(&mut found)).await?;
-            }
-            match next {
-                Some(next) => from = PayloadId(next),
-                None => return Ok(()),
-            }
-            self.leave_a_turn().await;
+            self.recall(&Needs::payloads(&payloads)).await?;
+            let length = |payload| {
+                let stored = self.state.borrow().stored(payload)?;
+                Some((payload, bytes_in(&stored, segment)))
+            };
+            let lengths: Vec<_> = payloads.into_iter().filter_map(length).collect();
+            self.move_all(&lengths, segment).await?;
         }
     }
 
-    async fn move_all(self: &Rc<Self>, payloads: &[(PayloadId, u64)]) -> Result<()> {
+    async fn move_all(
+        self: &Rc<Self>,
+        payloads: &[(PayloadId, u64)],
+        segment: Extent,
+    ) -> Result<()> {
         let mut rest = payloads;
         while !rest.is_empty() {
             let mut bytes = 0;
@@ -132,17 +146,21 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             });
             let (group, after) = rest.split_at(group.count());
             rest = after;
-            self.move_group(group).await?;
+            self.move_group(group, segment).await?;
         }
         Ok(())
     }
 
-    async fn move_group(self: &Rc<Self>, group: &[(PayloadId, u64)]) -> Result<()> {
+    async fn move_group(
+        self: &Rc<Self>,
+        group: &[(PayloadId, u64)],
+        segment: Extent,
+    ) -> Result<()> {
         let mut copied = Vec::new();
-        let result = self.copy_group(group, &mut copied).await;
+        let result = self.copy_group(group, segment, &mut copied).await;
         if let Err(error) = result {
             let mut state = self.state.borrow_mut();
-            copied.iter().for_each(|copy| state.release_stored(&copy.to, 0));
+            copied.iter().for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
             return Err(error);
         }
         let (mut copies, mut turns) = (copied.into_iter(), turns::on(&self.runtime));
@@ -150,7 +168,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             turns.one_more().await;
             if let Err(error) = self.switch_place(copy).await {
                 let mut state = self.state.borrow_mut();
-                copies.for_each(|copy| state.release_stored(&copy.to, 0));
+                copies.for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
                 return Err(error);
             }
         }
@@ -160,25 +178,29 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     async fn copy_group(
         self: &Rc<Self>,
         group: &[(PayloadId, u64)],
+        segment: Extent,
         copied: &mut Vec<Copied>,
     ) -> Result<()> {
-        let mut packing = Vec::new();
+        let (mut small, mut packing) = (Vec::new(), Vec::new());
         for (payload, _) in group {
             self.recall_payload(*payload).await?;
             let Some(from) = self.state.borrow().stored(*payload) else { continue };
             match &from {
                 Stored::Runs { data_blocks, extents } => {
-                    if let Some(to) = self.copy_runs(*payload, *data_blocks, extents).await? {
+                    if let Some(to) =
+                        self.copy_extent(*payload, *data_blocks, extents, segment).await?
+                    {
                         copied.push(Copied { payload: *payload, from, to });
                     }
                 }
-                Stored::Packed { .. } => {
-                    if let Ok(shard) = self.read_small(*payload).await
-                        && small_is_sound(*payload, &shard)
-                    {
-                        packing.push((*payload, from, shard));
-                    }
-                }
+                Stored::Packed { .. } => small.push((*payload, from)),
+            }
+        }
+        for some in small.chunks(SIDE_BY_SIDE) {
+            let shards = join_all(some.iter().map(|(payload, _)| self.read_small(*payload))).await;
+            for ((payload, from), shard) in some.iter().zip(shards) {
+                let sound = shard.ok().filter(|shard| small_is_sound(*payload, shard));
+                packing.extend(sound.map(|shard| (*payload, from.clone(), shard)));
             }
         }
         for (payload, from, to) in self.write_packs(packing, State::checkpoint_reserve).await? {
@@ -187,17 +209,32 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.flush().await
     }
 
-    /// Copies a shard run by run. `None`: a part of it is wrong or cannot be read.
-    async fn copy_runs(
+    /// Copies of a shard what stands in `segment`, and says where all of it stands then. `None`: a part of that is wrong
+    /// or cannot be read.
+    async fn copy_extent(
         self: &Rc<Self>,
         payload: PayloadId,
         data_blocks: u64,
-        from: &[Extent],
+        extents: &[Extent],
+        segment: Extent,
     ) -> Result<Option<Stored>> {
-        let _pins: Vec<_> = {
-            let mut state = self.state.borrow_mut();
-            from.iter().map(|extent| self.pin(&mut state, extent.start)).collect()
+        let Some(number) = extents.iter().position(|extent| segment.contains(extent.start)) else {
+            return Ok(None);
         };
+        let runs_before = extents[..number].iter().map(runs_in).sum();
+        let copy = self.copy_runs(payload, runs_before, extents[number]).await?;
+        let all = copy.map(|copy| [&extents[..number], &copy, &extents[number + 1..]].concat());
+        Ok(all.map(|all| Stored::Runs { data_blocks, extents: all.into() }))
+    }
+
+    async fn copy_runs(
+        self: &Rc<Self>,
+        payload: PayloadId,
+        runs_before: u64,
+        from: Extent,
+    ) -> Result<Option<Box<[Extent]>>> {
+        let _pin = self.pin(&mut self.state.borrow_mut(), from.start);
+        let data_blocks = from.length.0 - runs_in(&from);
         let to = self
             .room(|state, durable| {
                 let reserve = state.checkpoint_reserve();
@@ -206,8 +243,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             .await?;
         for run in 0..data_blocks.div_ceil(RUN_BLOCKS) {
             let blocks = (data_blocks - run * RUN_BLOCKS).min(RUN_BLOCKS);
-            let at = block_of(from, checksum_block(run));
-            let written = match verified_run(&*self.storage, payload, run, at, blocks).await {
+            let at = block_of(&[from], checksum_block(run));
+            let written = match verified_run(&*self.storage, payload, runs_before + run, at, blocks)
+                .await
+            {
                 Ok(buffer) => {
                     let at = place_of_run(&to, run, buffer.length_blocks());
                     let result = self.storage.write(at, buffer, WriteSync::Cached).await;
@@ -225,7 +264,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 return written.map(|_| None).map_err(|(_, error)| error);
             }
         }
-        Ok(Some(Stored::Runs { data_blocks, extents: to }))
+        Ok(Some(to))
     }
 
     /// Points to the copy, if the payload is still what was copied.
@@ -235,7 +274,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let reservation = match self.reserve(&Needs::payload(&payload), bound).await {
             Ok(reservation) => reservation,
             Err(error) => {
-                self.state.borrow_mut().release_stored(&to, 0);
+                self.state.borrow_mut().release_beyond(&to, &from, 0);
                 return Err(error);
             }
         };
@@ -244,11 +283,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         {
             let mut state = self.state.borrow_mut();
             match state.index.move_to(payload, &from, to.clone()) {
-                false => state.release_stored(&to, 0),
+                false => state.release_beyond(&to, &from, 0),
                 true => {
                     let held = state.index.held(payload).expect("it was moved");
                     mutation.push(&held.place.entry(payload, held.origin.clone()));
-                    state.release_stored(&from, number);
+                    state.release_beyond(&from, &to, number);
                 }
             }
         }
@@ -263,9 +302,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 impl State {
     /// Where a payload stands in segments.
     fn stored(&self, payload: PayloadId) -> Option<Stored> {
-        match &self.index.held(payload)?.place {
-            Place::Stored(stored) => Some(stored.clone()),
-            Place::Journal { .. } => None,
+        self.index.payload(payload).stored().cloned()
+    }
+
+    /// Gives up what `stored` takes and `kept` does not, once mutation `freed_by` is durable.
+    fn release_beyond(&mut self, stored: &Stored, kept: &Stored, freed_by: u64) {
+        let (Stored::Runs { extents, .. }, Stored::Runs { extents: kept, .. }) = (stored, kept)
+        else {
+            return self.release_stored(stored, freed_by);
+        };
+        for extent in &extents[differing(extents, kept)] {
+            self.segments.release_extent(*extent, freed_by);
         }
     }
 
@@ -279,17 +326,20 @@ impl State {
     }
 }
 
-fn stands_in(stored: &Stored, segments: &[Extent]) -> bool {
-    let within = |at: BlockIndex| segments.iter().any(|segment| segment.contains(at));
-    match stored {
-        Stored::Runs { extents, .. } => extents.iter().any(|extent| within(extent.start)),
-        Stored::Packed { at, bytes, .. } => *bytes > 0 && within(*at),
-    }
+fn runs_in(extent: &Extent) -> u64 {
+    extent.length.0.div_ceil(RUN_BLOCKS + 1)
 }
 
-fn stored_bytes(stored: &Stored) -> u64 {
-    match stored {
-        Stored::Runs { data_blocks, .. } => BlockCount(*data_blocks).bytes(),
-        Stored::Packed { bytes, .. } => u64::from(*bytes).max(BLOCK_BYTES as u64 / 8),
-    }
+/// The extents between those with which both begin and those with which both end.
+fn differing(extents: &[Extent], others: &[Extent]) -> std::ops::Range<usize> {
+    let start = extents.iter().zip(others).take_while(|(one, other)| one == other).count();
+    let ends = extents[start..].iter().rev().zip(others[start..].iter().rev());
+    start..extents.len() - ends.take_while(|(one, other)| one == other).count()
+}
+
+/// What is copied of a payload; for a small one at least what it takes to find it.
+fn bytes_in(stored: &Stored, segment: Extent) -> u64 {
+    let (start, length) = segment.span();
+    let within = stored.spans().filter(|(from, _)| (start..start + length).contains(from));
+    within.map(|(_, bytes)| bytes).sum::<u64>().max(BLOCK_BYTES as u64 / 8)
 }

@@ -1,19 +1,30 @@
 //! Looking at a drive without changing anything on it, for `basalt inspect`. The drive must not be
 //! open elsewhere, or what is found may be half of a change.
 
+use super::Selection;
 use super::opening::Loaded;
+use super::reading::Reader;
 use super::verify::verify_payload;
-use crate::checkpoint::Manifest;
 use crate::error::{Error, Result};
-use crate::format::Entry;
-use crate::index::Held;
+use crate::format::{Entry, Extent};
+use crate::index::audit::Audit;
+use crate::index::memory::Needs;
+use crate::index::rows::{key_of, payload_name};
+use crate::index::{Held, Index};
 use crate::journal::Boundary;
 use crate::journal::replay::replay;
 use crate::request::Digest;
 use crate::seam::Storage;
 use crate::superblock::{COPIES, Copies, Superblock};
+use crate::tree::scan::{Scan, Step};
+use crate::tree::{Row, Table};
 use crate::turns::Turns;
 use crate::units::{BlockCount, BlockIndex, Key, PayloadId};
+
+/// Memory for the index.
+const MEMORY_BYTES: u64 = 256 << 20;
+/// Payloads that are looked up at once.
+const PAYLOADS_AT_ONCE: usize = 1024;
 
 /// A drive as it stands.
 pub struct Inspection<'a, S> {
@@ -46,10 +57,17 @@ pub struct Verified {
     pub faults: Vec<(PayloadId, Error)>,
 }
 
-/// Nobody else is at work who would want a turn.
-fn nobody() -> Turns<impl AsyncFn()> {
-    Turns::new(async || ())
+/// What the last checkpoint consists of.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Checkpoint {
+    /// 0 before the first.
+    pub number: u64,
+    pub runs: usize,
+    pub bytes: u64,
 }
+
+/// Nobody else is at work who would want a turn.
+async fn nobody() {}
 
 impl<'a, S: Storage> Inspection<'a, S> {
     /// Reads the drive on `storage`. Fails where there is no superblock to begin with.
@@ -61,8 +79,12 @@ impl<'a, S: Storage> Inspection<'a, S> {
                 false => Error::Corrupt { what: "superblock", at: COPIES[0] },
             });
         };
-        let loaded = Loaded::read(storage, superblock, u64::MAX, &mut nobody()).await?;
+        let loaded = Loaded::read(storage, superblock, MEMORY_BYTES, nobody).await?;
         Ok(Self { storage, copies, loaded })
+    }
+
+    fn reader(&self) -> Reader<'_, S, impl AsyncFn()> {
+        Reader { storage: self.storage, state: &self.loaded.state, durable: 0, turn: nobody }
     }
 
     /// The superblock that counts.
@@ -73,12 +95,22 @@ impl<'a, S: Storage> Inspection<'a, S> {
     pub fn copies(&self) -> &[Option<Superblock>; 4] {
         &self.copies.copies
     }
-    pub fn manifest(&self) -> &Manifest {
-        &self.loaded.state.manifest
+    pub fn checkpoint(&self) -> Checkpoint {
+        let state = self.loaded.state.borrow();
+        let former = state.former.as_ref().map(|former| former.manifest.runs.len());
+        Checkpoint {
+            number: state.checkpoints,
+            runs: former.unwrap_or(state.index.tree.runs().count()),
+            bytes: state.index_extents().map(|extent| extent.length.bytes()).sum(),
+        }
     }
-    /// What is missing, if the drive lost something that it once held.
-    pub fn damage(&self) -> Option<&Error> {
-        self.loaded.damage.as_ref()
+    /// Where the index stands, and its manifest.
+    pub fn index_extents(&self) -> Vec<Extent> {
+        self.loaded.state.borrow().index_extents().collect()
+    }
+    /// What is missing, if the drive lost something that it once held, of all that was looked at so far.
+    pub fn damage(&self) -> Option<Error> {
+        self.loaded.state.borrow().damage.clone()
     }
 
     /// The batches behind the last checkpoint.
@@ -88,64 +120,97 @@ impl<'a, S: Storage> Inspection<'a, S> {
         let start = Boundary { at: root.journal_at, sequence: root.journal_sequence };
         let mut batches: Vec<Batch> = Vec::new();
         let (owner, region) = (superblock.owner(), superblock.regions.journal);
-        replay(self.storage, owner, region, start, &mut nobody(), async |place, entry| {
-            if batches.last().is_none_or(|last| last.sequence != place.sequence) {
-                let (at, sequence) = (place.at, place.sequence);
-                batches.push(Batch { at, sequence, entries: Vec::new() });
-            }
-            batches.last_mut().expect("pushed above").entries.push(entry);
-            true
-        })
+        replay(
+            self.storage,
+            owner,
+            region,
+            start,
+            &mut Turns::new(nobody),
+            async |place, entry| {
+                if batches.last().is_none_or(|last| last.sequence != place.sequence) {
+                    let (at, sequence) = (place.at, place.sequence);
+                    batches.push(Batch { at, sequence, entries: Vec::new() });
+                }
+                batches.last_mut().expect("pushed above").entries.push(entry);
+                true
+            },
+        )
         .await;
         batches
     }
 
-    pub fn segments(&self) -> impl Iterator<Item = SegmentUse> {
-        self.loaded.state.segments.each().map(|(start, filled, live_bytes)| SegmentUse {
+    pub fn segments(&self) -> Vec<SegmentUse> {
+        let told = |(start, filled, live_bytes)| SegmentUse {
             start,
             filled: BlockCount(filled),
             live_bytes,
-        })
+        };
+        self.loaded.state.borrow().segments.each().map(told).collect()
     }
 
     /// Up to `limit` keys that follow `after`.
-    pub fn keys(&self, after: Option<&Key>, limit: usize) -> Vec<(Key, Digest)> {
-        let index = &self.loaded.state.index;
-        let keys = index.keys_after(after).take(limit);
-        keys.map(|(key, _)| (key.clone(), index.digest(key).0)).collect()
+    pub async fn keys(&self, after: Option<&Key>, limit: usize) -> Result<Vec<(Key, Digest)>> {
+        let keys = self.reader().next(&mut Selection::All.after(after), limit, key_of).await?;
+        self.reader().recall(&Needs { digests: &keys, ..Needs::default() }).await?;
+        let index = &self.loaded.state.borrow().index;
+        Ok(keys.into_iter().map(|key| (key.clone(), index.digest(&key).0)).collect())
     }
 
     /// What the drive knows of one key.
-    pub fn key(&self, key: &Key) -> Option<Digest> {
-        let index = &self.loaded.state.index;
-        index.key(key)?;
-        Some(index.digest(key).0)
+    pub async fn key(&self, key: &Key) -> Result<Option<Digest>> {
+        self.reader().recall(&Needs::key(key)).await?;
+        let index = &self.loaded.state.borrow().index;
+        Ok(index.key(key).map(|_| index.digest(key).0))
     }
 
     /// Up to `limit` payloads that follow `after`.
-    pub fn payloads(&self, after: Option<PayloadId>, limit: usize) -> Vec<(PayloadId, Held)> {
-        let payloads = self.loaded.state.index.payloads_after(after);
-        let here = payloads.filter_map(|(payload, entry)| Some((payload, entry.held.clone()?)));
-        here.take(limit).collect()
+    pub async fn payloads(
+        &self,
+        after: Option<PayloadId>,
+        limit: usize,
+    ) -> Result<Vec<(PayloadId, Held)>> {
+        let (name, mut found) = (after.map(payload_name), Vec::new());
+        let mut rows = Scan::after(&[Table::Payloads], name.as_ref().map(|name| &name[..]));
+        let mut visit = |index: &Index, row: Row<'_>| {
+            found.extend(index.payload_in(row)?.and_then(|(id, entry)| Some((id, entry.held?))));
+            Ok(if found.len() < limit { Step::Next } else { Step::Stop })
+        };
+        self.reader().walk(&mut rows, &mut visit).await.map(|()| found)
     }
 
     /// Where a payload stands, if it is here.
-    pub fn payload(&self, payload: PayloadId) -> Option<&Held> {
-        self.loaded.state.index.held(payload)
+    pub async fn payload(&self, payload: PayloadId) -> Result<Option<Held>> {
+        self.reader().recall(&Needs::payload(&payload)).await?;
+        Ok(self.loaded.state.borrow().index.held(payload).cloned())
+    }
+
+    /// Reads all rows of the index, and says in what they do not agree.
+    pub async fn audit(&self) -> Result<Option<String>> {
+        let mut audit = Audit::default();
+        for mut rows in Table::ALL.map(|table| Scan::of(&[table], &[])) {
+            let mut visit =
+                |index: &Index, row: Row<'_>| audit.visit(index, row).map(|()| Step::Next);
+            self.reader().walk(&mut rows, &mut visit).await?;
+        }
+        let state = self.loaded.state.borrow();
+        Ok(audit.end(&state.index, state.index_extents()))
     }
 
     /// Reads everything that is stored and compares it with its checksums.
-    pub async fn verify(&self) -> Verified {
-        let mut verified = Verified::default();
-        let mut after = None;
-        while let [(payload, held)] = &self.payloads(after, 1)[..] {
-            after = Some(*payload);
-            verified.payloads += 1;
-            match verify_payload(self.storage, *payload, &held.place).await {
-                Ok(bytes) => verified.bytes += bytes,
-                Err(error) => verified.faults.push((*payload, error)),
+    pub async fn verify(&self) -> Result<Verified> {
+        let (mut verified, mut after) = (Verified::default(), None);
+        while let some = self.payloads(after, PAYLOADS_AT_ONCE).await?
+            && !some.is_empty()
+        {
+            for (payload, held) in some {
+                after = Some(payload);
+                verified.payloads += 1;
+                match verify_payload(self.storage, payload, &held.place).await {
+                    Ok(bytes) => verified.bytes += bytes,
+                    Err(error) => verified.faults.push((payload, error)),
+                }
             }
         }
-        verified
+        Ok(verified)
     }
 }

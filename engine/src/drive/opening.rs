@@ -1,32 +1,37 @@
-//! Formatting a drive, and opening it: superblock, checkpoint, journal, and what follows from them.
+//! Formatting a drive, and opening it: superblock, manifest, counts, journal. Of the keys and payloads only those
+//! are read that the journal is about, so it takes no longer where there are more.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
+use super::former::Former;
 use super::readers::Readers;
-use super::recall::PagesOf;
+use super::reading::Reader;
 use super::scrub::Scrub;
 use super::{Attempts, Drive, State};
-use crate::acceptor::KeyState;
 use crate::buffer::Buffer;
-use crate::checkpoint::Manifest;
-use crate::checkpoint::directory::Listed;
-use crate::checkpoint::merge::{Ahead, Merge, Pages};
+use crate::checkpoint::former::Manifest;
+use crate::checkpoint::read_runs;
 use crate::error::{Class, Error, Result};
 use crate::flush::Flushes;
-use crate::format::{Entry, Extent, Stored, Subject, SubjectRef};
-use crate::index::reading::NamesFound;
-use crate::index::{Index, Place};
+use crate::format::{Entry, Extent, FORMAT, FORMER_FORMAT};
+use crate::index::Index;
+use crate::index::counts::Counts;
 use crate::journal::replay::{Replayed, replay};
 use crate::journal::{Boundary, Journal, Mutation};
+use crate::progress::Progress;
 use crate::request::SetMap;
 use crate::seam::{Runtime, Storage, WriteSync};
-use crate::segment::{Live, Segments};
-use crate::superblock::{self, REGION_END, Regions, Root, SetCount, Superblock};
+use crate::segment::Segments;
+use crate::superblock::{self, ManifestPlace, REGION_END, Regions, Root, SetCount, Superblock};
 use crate::superseded::Superseded;
-use crate::turns::{self, Turns};
-use crate::units::{BlockCount, BlockIndex, DeploymentId, DriveId, PayloadId, SetIndex};
+use crate::tree::run::Runs;
+use crate::tree::scan::{Scan, Step};
+use crate::tree::{Table, Tree};
+use crate::turns::Turns;
+use crate::units::{BlockCount, DeploymentId, DriveId, SetIndex};
 
 /// Journal of a drive that is large enough for it.
 const JOURNAL_BLOCKS: BlockCount = BlockCount(32 << 20 >> 12);
@@ -40,8 +45,8 @@ const SEGMENT_BLOCKS_MIN: BlockCount = BlockCount(2 << 20 >> 12);
 const SEGMENTS_MIN: u64 = 16;
 /// Blocks written at once when the journal is filled with zeros.
 const ZERO_FILL_BLOCKS: BlockCount = BlockCount(256);
-/// Payloads that are gone through at once, to see what they take.
-const PAYLOADS_AT_ONCE: usize = 1024;
+/// Entries for which the index is read side by side.
+const ENTRIES_AT_ONCE: usize = 256;
 
 /// What is written when a drive is formatted.
 #[derive(Clone, Debug)]
@@ -63,16 +68,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let regions = plan_regions(storage.geometry().length_max, format)?;
         storage.grow(BlockCount(regions.segments_start.0)).await?;
         superblock::erase(storage).await?;
-        let mut at = regions.journal.start;
-        while at < regions.journal.end() {
-            let left = BlockCount(regions.journal.end().0 - at.0);
-            let buffer = Buffer::zeroed(ZERO_FILL_BLOCKS.min(left));
-            let length = buffer.length_blocks();
-            storage.write(at, buffer, WriteSync::Cached).await?;
-            at = at.plus(length);
-        }
-        storage.flush().await?;
+        zero_journal(storage, regions.journal).await?;
         let superblock = Superblock {
+            format: FORMAT,
             sequence: 1,
             drive: format.drive,
             deployment: format.deployment,
@@ -111,52 +109,58 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             superblock.sequence += 1;
             superblock::write(&storage, &superblock).await?;
         }
-        let installed = Cell::new(superblock.map.epoch);
-        let storage = Rc::new(storage);
-        let mut turns = turns::on(&runtime);
-        let loaded = Loaded::read(&*storage, superblock, memory_bytes, &mut turns).await?;
-        drop(turns);
-        let regions = loaded.state.superblock.regions;
-        let root = loaded.state.superblock.root;
-        let journal = Journal::resume(
-            runtime.clone(),
-            Rc::clone(&storage),
-            loaded.state.superblock.owner(),
-            regions.journal,
-            root.journal_at,
-            loaded.head,
-        );
-        let drive = Rc::new(Self {
-            flushes: Flushes::new(runtime.clone(), Rc::clone(&storage)),
-            runtime,
-            storage,
-            journal,
-            state: RefCell::new(loaded.state),
-            damage: loaded.damage,
-            installed,
-            growth: Attempts::default(),
-            measured_at: Cell::default(),
-            checkpoints: Attempts::default(),
-            merges: Attempts::default(),
-            compactions: Attempts::default(),
-        });
+        let installed = superblock.map.epoch;
+        let turn = async || runtime.sleep(Duration::ZERO).await;
+        let loaded = Loaded::read(&storage, superblock, memory_bytes, turn).await?;
+        let drive = Self::of(runtime, storage, loaded);
+        drive.installed.set(installed);
         drive.begin_life().await?;
         Ok(drive)
     }
 
-    /// Whether everything that a drive should hold can be read, where it was damaged when it was opened. Such a
-    /// drive has written nothing since.
+    pub(super) fn of(runtime: R, storage: S, Loaded { state, head }: Loaded) -> Rc<Self> {
+        let (storage, superblock) = (Rc::new(storage), state.borrow().superblock.clone());
+        let journal = Journal::resume(
+            runtime.clone(),
+            Rc::clone(&storage),
+            superblock.owner(),
+            superblock.regions.journal,
+            superblock.root.journal_at,
+            head,
+        );
+        Rc::new(Self {
+            flushes: Flushes::new(runtime.clone(), Rc::clone(&storage)),
+            runtime,
+            storage,
+            journal,
+            state,
+            installed: Cell::default(),
+            growth: Attempts::default(),
+            measured_at: Cell::default(),
+            checkpoints: Attempts::default(),
+            will_tidy: Cell::default(),
+            merges: Attempts::default(),
+            merge_steps: Progress::default(),
+            discards: Attempts::default(),
+            compactions: Attempts::default(),
+        })
+    }
+
+    /// Whether what a damaged drive lacked can be read by now.
     pub async fn is_whole_by_now(self: &Rc<Self>) -> bool {
-        assert!(self.damage.is_some(), "a sound drive goes on writing");
+        assert!(self.damaged().is_some(), "a sound drive goes on writing");
+        let lost_page = self.state.borrow().lost_page.clone();
+        if let Some(page) = lost_page {
+            return self.reader().read(&page).await.is_ok();
+        }
         let Ok(Some(superblock)) = superblock::open(&*self.storage).await else { return false };
-        let mut turns = turns::on(&self.runtime);
         let memory_bytes = self.state.borrow().index.memory_limit();
-        let loaded = Loaded::read(&*self.storage, superblock, memory_bytes, &mut turns).await;
-        loaded.is_ok_and(|loaded| loaded.damage.is_none())
+        let loaded = Loaded::read(&*self.storage, superblock, memory_bytes, self.reader().turn);
+        loaded.await.is_ok_and(|loaded| loaded.state.into_inner().damage.is_none())
     }
 
     async fn begin_life(self: &Rc<Self>) -> Result<()> {
-        if let Some(damage) = &self.damage {
+        if let Some(damage) = self.damaged() {
             tracing::error!(%damage, "the drive is damaged: it only reads");
             return Ok(());
         }
@@ -168,7 +172,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         // A checkpoint holds the start as well. Where there is no room for one, the drive opens
         // nevertheless: it can be read, and freeing something may make room.
-        if self.journal.is_half_full() {
+        if self.journal.is_half_full() || self.state.borrow().index.is_overfull() {
             match self.checkpoint().await {
                 Ok(()) => return Ok(()),
                 Err(error) => self.journal.check().map_err(|_| error)?,
@@ -177,159 +181,161 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let mut mutation = Mutation::default();
         mutation.push(&Entry::Start { life });
         self.journal.append_start(mutation);
+        self.merge_runs();
+        self.tidy_up();
         Ok(())
     }
 }
 
+pub(super) async fn zero_journal<S: Storage>(storage: &S, journal: Extent) -> Result<()> {
+    let mut at = journal.start;
+    while at < journal.end() {
+        let left = BlockCount(journal.end().0 - at.0);
+        let buffer = Buffer::zeroed(ZERO_FILL_BLOCKS.min(left));
+        let length = buffer.length_blocks();
+        storage.write(at, buffer, WriteSync::Cached).await?;
+        at = at.plus(length);
+    }
+    storage.flush().await
+}
+
 /// What a drive says of itself when it is read.
 pub(super) struct Loaded {
-    pub(super) state: State,
+    pub(super) state: RefCell<State>,
     /// Where the journal goes on.
     pub(super) head: Boundary,
-    pub(super) damage: Option<Error>,
 }
 
 impl Loaded {
-    /// Reads everything that `superblock` leads to. Whatever is missing is noted as damage, and
+    /// Reads what `superblock` leads to. Whatever is missing is noted as damage, and
     /// the rest is read nevertheless. Fails where the storage cannot be reached, which is no damage.
     pub(super) async fn read<S: Storage>(
         storage: &S,
         superblock: Superblock,
         memory_bytes: u64,
-        turns: &mut Turns<impl AsyncFn()>,
+        turn: impl AsyncFn(),
     ) -> Result<Self> {
-        let root = superblock.root;
-        let regions = superblock.regions;
-        let owner = superblock.owner();
-        let mut loaded = Self {
-            state: State {
-                index: Index::new(superblock.set, superblock.position, memory_bytes),
-                segments: Segments::new(regions.segments_start, regions.segment_length),
-                manifest: Manifest::default(),
-                checkpoints: root.manifest.map_or(0, |manifest| manifest.checkpoint),
-                merged: None,
-                staging: BTreeMap::new(),
-                stagings: 0,
-                superseded: Superseded::default(),
-                closing: false,
-                scrub: Scrub::resume(superblock.scrub_at),
-                claims: BTreeMap::new(),
-                readers: Readers::default(),
-                superblock,
-            },
-            head: Boundary { at: root.journal_at, sequence: root.journal_sequence },
-            damage: None,
-        };
-        if let Some(place) = root.manifest {
-            match Manifest::read(storage, owner, place).await {
-                Ok(manifest) => loaded.read_runs(storage, manifest, turns).await?,
-                Err(error) => loaded.note(error)?,
-            }
-        }
-        loaded.state.index.note_changes();
-        let (state, mut lost) = (&mut loaded.state, None);
-        let pages = PagesOf { storage, owner };
-        let apply = async |_, entry| match state.index.recall_for(&entry, &pages).await {
-            Ok(()) => state.replay(entry),
-            Err(error) => {
-                lost.get_or_insert(error);
-                false
-            }
-        };
-        let Replayed { head, damage, gone, .. } =
-            replay(storage, owner, regions.journal, loaded.head, turns, apply).await;
-        if let Some(gone) = gone {
-            return Err(gone);
-        }
-        if let Some(error) = lost {
-            loaded.note(error)?;
-        }
-        loaded.head = head;
-        if let Some(at) = damage {
-            loaded.note(Error::Corrupt { what: "journal", at })?;
-        }
-        let length = storage.geometry().length;
-        let pages = Ahead::new(pages);
-        if let Err(error) = loaded.state.rebuild_segments(length, &pages, turns).await {
-            loaded.note(error)?;
-        }
-        Ok(loaded)
-    }
-
-    async fn read_runs<S: Storage>(
-        &mut self,
-        storage: &S,
-        manifest: Manifest,
-        turns: &mut Turns<impl AsyncFn()>,
-    ) -> Result<()> {
-        let pages = Ahead::new(PagesOf { storage, owner: self.state.superblock.owner() });
-        let mut merge = Merge::first(manifest.runs.clone());
-        let mut names = NamesFound::default();
-        loop {
-            if let Err(error) = merge.load(&pages).await {
-                self.note(error)?;
-                continue;
-            }
-            let Some((_, mut entry)) = merge.head() else { break };
-            let entry = Entry::decode(&mut entry);
-            if !entry.is_ok_and(|entry| self.state.index.read_back(entry, &mut names)) {
-                self.note(Error::Corrupt { what: "entry of the index", at: BlockIndex(0) })?;
-            }
-            merge.pass();
-            turns.one_more().await;
-        }
-        let runs = merge.listed();
-        let unclear = self.state.index.end_reading(&mut names);
-        if !unclear.is_empty() {
-            self.look_for_names(&pages, &runs, &unclear, turns).await?;
-            self.state.index.end_naming(&unclear);
-        }
-        self.state.index.switch_runs(runs);
-        self.state.manifest = manifest;
-        Ok(())
-    }
-
-    /// Goes through all keys once more, for who names some payloads.
-    async fn look_for_names(
-        &mut self,
-        pages: &impl Pages,
-        runs: &[Rc<Listed>],
-        unclear: &BTreeSet<PayloadId>,
-        turns: &mut Turns<impl AsyncFn()>,
-    ) -> Result<()> {
-        let mut merge = Merge::from(runs, Subject::FIRST);
-        loop {
-            if let Err(error) = merge.load(pages).await {
-                self.note(error)?;
-                continue;
-            }
-            let Some((subject, mut entry)) = merge.head() else { return Ok(()) };
-            if matches!(subject, SubjectRef::Payload(_)) {
-                return Ok(());
-            }
-            if let Ok(Entry::KeySet { key, state }) = Entry::decode(&mut entry)
-                && let Ok(state) = KeyState::decode(&state)
-            {
-                self.state.index.name(&key, &state, unclear);
-            }
-            merge.pass();
-            turns.one_more().await;
-        }
-    }
-
-    /// The first damage found stays.
-    fn note(&mut self, error: Error) -> Result<()> {
-        if error.class() == Class::Elsewhere {
-            return Err(error);
-        }
-        self.damage.get_or_insert(error);
-        Ok(())
+        let (manifest, format) = (superblock.root.manifest, superblock.format);
+        let state = RefCell::new(State::new(superblock, memory_bytes));
+        state.borrow_mut().former = (format == FORMER_FORMAT).then(Former::default);
+        let reader = Reader { storage, state: &state, durable: 0, turn };
+        reader.note(match manifest {
+            Some(place) if format == FORMER_FORMAT => reader.read_former(place).await,
+            Some(place) => reader.read_checkpoint(place).await,
+            None => Ok(()),
+        })?;
+        let head = reader.read_journal().await?;
+        let rebuilt = state.borrow_mut().rebuild_segments(storage.geometry().length);
+        reader.note(rebuilt)?;
+        Ok(Self { state, head })
     }
 }
 
+impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
+    async fn read_checkpoint(&self, place: ManifestPlace) -> Result<()> {
+        let owner = self.state.borrow().superblock.owner();
+        let (runs, frames) = read_runs(self.storage, owner, place).await?;
+        {
+            let mut state = self.state.borrow_mut();
+            state.index = index_of(&state.superblock, runs, state.index.memory_limit());
+            state.manifest = frames;
+        }
+        let (mut counts, mut rows) = (Counts::default(), Scan::of(&[Table::Counts], &[]));
+        let read =
+            self.walk(&mut rows, &mut |_, row| counts.read_back(row).map(|()| Step::Next)).await;
+        self.state.borrow_mut().index.counts = counts;
+        read
+    }
+
+    /// Takes all of a checkpoint of format 1 into memory, where the release that wrote it had it too. It is frozen:
+    /// the first checkpoint makes a run of it.
+    async fn read_former(&self, place: ManifestPlace) -> Result<()> {
+        let owner = self.state.borrow().superblock.owner();
+        let manifest = Manifest::read(self.storage, owner, place).await?;
+        for run in &manifest.runs {
+            for (number, page) in run.pages.iter().enumerate() {
+                let read = async {
+                    let entries = run.read_page(self.storage, owner, number).await?;
+                    for some in entries.chunks(ENTRIES_AT_ONCE) {
+                        self.replay(some.to_vec(), page.start).await?;
+                        (self.turn)().await;
+                    }
+                    Ok(())
+                };
+                self.note(read.await)?;
+            }
+        }
+        let mut state = self.state.borrow_mut();
+        state.index.freeze();
+        state.manifest = vec![place.extent];
+        state.former.get_or_insert_default().manifest = manifest;
+        Ok(())
+    }
+
+    async fn read_journal(&self) -> Result<Boundary> {
+        let superblock = self.state.borrow().superblock.clone();
+        let (owner, root, region) =
+            (superblock.owner(), superblock.root, superblock.regions.journal);
+        let start = Boundary { at: root.journal_at, sequence: root.journal_sequence };
+        let (mut entries, mut applied) = (Vec::new(), Ok(()));
+        let apply = async |batch: Boundary, entry| {
+            entries.push(entry);
+            if entries.len() == ENTRIES_AT_ONCE {
+                applied = self.replay(std::mem::take(&mut entries), batch.at).await;
+            }
+            applied.is_ok()
+        };
+        let mut turns = Turns::new(&self.turn);
+        let Replayed { head, damage, gone, .. } =
+            replay(self.storage, owner, region, start, &mut turns, apply).await;
+        gone.map_or(Ok(()), Err)?;
+        self.note(applied)?;
+        self.note(self.replay(entries, head.at).await)?;
+        self.note(damage.map_or(Ok(()), |at| Err(Error::Corrupt { what: "journal", at })))?;
+        Ok(head)
+    }
+
+    /// Goes on after damage, and after nothing else that failed.
+    fn note(&self, read: Result<()>) -> Result<()> {
+        match read.map_err(|error| self.state.borrow_mut().note_damage(error, None)) {
+            Err(error) if error.class() != Class::Drive => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(super) fn index_of(superblock: &Superblock, runs: Runs, memory_bytes: u64) -> Index {
+    let Superblock { set, position, regions, salt, .. } = *superblock;
+    let mut index = Index::new(set, position, regions, Tree::new(salt, runs), memory_bytes);
+    index.make_room(0);
+    index
+}
+
 impl State {
+    /// Of a drive that holds nothing.
+    pub(super) fn new(superblock: Superblock, memory_bytes: u64) -> Self {
+        let Superblock { regions, root, .. } = superblock;
+        Self {
+            index: index_of(&superblock, Runs::default(), memory_bytes),
+            segments: Segments::new(regions.segments_start, regions.segment_length),
+            manifest: Vec::new(),
+            checkpoints: root.manifest.map_or(0, |manifest| manifest.checkpoint),
+            former: None,
+            damage: None,
+            lost_page: None,
+            staging: BTreeMap::new(),
+            stagings: 0,
+            superseded: Superseded::default(),
+            closing: false,
+            scrub: Scrub::resume(superblock.scrub_at),
+            claims: BTreeMap::new(),
+            readers: Readers::default(),
+            superblock,
+        }
+    }
+
     /// Applies an entry of the journal. Says whether it made sense.
-    fn replay(&mut self, entry: Entry) -> bool {
+    pub(super) fn replay(&mut self, entry: Entry) -> bool {
         match &entry {
             Entry::Start { life } => self.superblock.life = self.superblock.life.max(*life),
             Entry::Map(map) if map.epoch >= self.superblock.map.epoch => {
@@ -340,40 +346,12 @@ impl State {
         self.index.apply(entry)
     }
 
-    async fn rebuild_segments(
-        &mut self,
-        length: BlockCount,
-        pages: &impl Pages,
-        turns: &mut Turns<impl AsyncFn()>,
-    ) -> Result<()> {
+    fn rebuild_segments(&mut self, length: BlockCount) -> Result<()> {
         self.segments.set_capacity(length, length);
-        let mut live = Live::default();
-        let manifest = self.superblock.root.manifest.map(|manifest| manifest.extent);
-        let frames = self.manifest.runs.iter().flat_map(|run| &run.pages).chain(&manifest);
-        for frame in frames {
-            live.add_extent(frame);
-            turns.one_more().await;
-        }
-        let mut next = Some(PayloadId::default());
-        while let Some(from) = next {
-            let (here, until) = self.index.read_held(pages, from, PAYLOADS_AT_ONCE).await?;
-            for (_, held) in &here {
-                match &held.place {
-                    Place::Journal { .. } => {}
-                    Place::Stored(Stored::Runs { extents, .. }) => {
-                        extents.iter().for_each(|extent| live.add_extent(extent));
-                    }
-                    Place::Stored(Stored::Packed { at, offset, bytes, .. }) => {
-                        live.add(at.offset_bytes() + u64::from(*offset), u64::from(*bytes));
-                    }
-                }
-                turns.one_more().await;
-            }
-            next = until.and_then(|until| until.0.checked_add(1)).map(PayloadId);
-        }
-        while let Some(next) = live.take_next()? {
-            self.segments.take_over(&next)?;
-            turns.more(next.len()).await;
+        let own = self.index_extents().map(|own| (own.end().offset_bytes(), own.length.bytes()));
+        for (end, bytes) in own.collect::<Vec<_>>().into_iter().chain(self.index.counts.segments())
+        {
+            self.segments.take_over(end, bytes)?;
         }
         self.segments.go_on();
         Ok(())

@@ -2,16 +2,21 @@
 
 use std::rc::Rc;
 
-use super::{Drive, State};
+use super::{Drive, Selection, State};
+use crate::acceptor::KeyState;
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, RunChecksums, checksum_block, split_by_run};
 use crate::error::{Error, Result};
 use crate::format::{Entry, Extent, Stored};
-use crate::index::Place;
 use crate::index::memory::Needs;
+use crate::index::rows::state_of;
+use crate::index::{Index, Place, tells_of};
 use crate::journal::Mutation;
 use crate::request::{Reply, RunRead, SmallShard};
 use crate::seam::{Runtime, Storage};
+use crate::tree::Row;
+use crate::tree::scan::{Scan, Step};
+use crate::turns::{self, AT_ONCE};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, Key, PayloadId};
 
 /// A gap up to this between the checksum block and the data asked for is read along.
@@ -33,9 +38,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Frees a payload that no record names, that was not relocated to one that this drive may not know, and
     /// that nobody reads.
     pub(super) async fn discard(self: &Rc<Self>, payload: PayloadId) -> Result<Reply> {
-        // What tells of it need not be in memory.
-        let is_partial = self.state.borrow().index.is_partial();
-        let was_relocated = is_partial && self.is_relocated(payload).await?;
+        let was_relocated = self.is_relocated(payload).await?;
         self.recall_payload(payload).await?;
         {
             let mut state = self.state.borrow_mut();
@@ -50,6 +53,25 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
         }
         self.free(payload, |state| !state.index.is_relocated(payload)).await
+    }
+
+    /// Whether the key under which `payload` was staged, or one of its archives, says that it was relocated.
+    pub(super) async fn is_relocated(&self, payload: PayloadId) -> Result<bool> {
+        self.recall_payload(payload).await?;
+        let held = self.state.borrow().index.held(payload).map(|held| held.origin.clone());
+        let Some(origin) = held else { return Ok(false) };
+        self.recall(&Needs::digest(&origin.key)).await?;
+        let tells = |state: &KeyState| tells_of(state, origin.operation);
+        let mut is_told = self.state.borrow().index.key(&origin.key).is_some_and(tells);
+        let prefix = self.state.borrow().index.archives_prefix(&origin.key);
+        let Some(prefix) = prefix.filter(|_| !is_told) else { return Ok(is_told) };
+        let archives = Scan::of(Selection::All.tables(), prefix.as_bytes());
+        let mut visit = |_: &Index, row: Row<'_>| {
+            is_told = state_of(row)?.is_some_and(|(_, state)| tells(&state));
+            Ok(if is_told { Step::Stop } else { Step::Next })
+        };
+        self.reader().walk(&mut archives.within(prefix.as_bytes()), &mut visit).await?;
+        Ok(is_told)
     }
 
     /// Frees a payload that was relocated, and that nothing needs any more, unless somebody reads it.
@@ -78,6 +100,26 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.change(&Needs::payload(&payload), |_| (1, 0), free).await
     }
 
+    /// Which of `payloads` are here and sound, and the mutation that has to be durable before that is told. Looked up
+    /// in their order, so that hardly any page of the index is read twice, however many they are.
+    pub(super) async fn which_are_here(&self, payloads: &[PayloadId]) -> Result<(Vec<bool>, u64)> {
+        let mut order: Vec<usize> = (0..payloads.len()).collect();
+        order.sort_unstable_by_key(|at| payloads[*at]);
+        let (mut here, mut wait_for) = (vec![false; payloads.len()], 0);
+        let mut turns = turns::on(&self.runtime);
+        for some in order.chunks(4 * AT_ONCE) {
+            turns.more(some.len()).await;
+            let asked: Vec<PayloadId> = some.iter().map(|at| payloads[*at]).collect();
+            self.recall(&Needs::payloads(&asked)).await?;
+            let index = &self.state.borrow().index;
+            for (at, held) in some.iter().filter_map(|at| Some(at).zip(index.sound(payloads[*at])))
+            {
+                (here[*at], wait_for) = (true, held.mutation.max(wait_for));
+            }
+        }
+        Ok((here, wait_for))
+    }
+
     /// Keeps payloads that somebody is about to read, and says which are here.
     pub(super) async fn keep(self: &Rc<Self>, payloads: &[PayloadId]) -> Result<Reply> {
         let now = self.runtime.now();
@@ -97,12 +139,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.recall_payload(payload).await?;
         let named_by = {
             let state = self.state.borrow();
-            let names = state.index.payload(payload).into_iter().flat_map(|entry| &entry.names);
+            let names = state.index.payload(payload).names.iter();
             names.chain([&key]).cloned().collect::<Vec<Key>>()
         };
         let needs = Needs { keys: &named_by, ..Needs::payload(&payload) };
-        let bound = |state: &State| state.doubt_bound(payload, &key);
-        self.change(&needs, bound, |state, number| state.doubt(payload, &key, number)).await
+        let bound = |state: &State| state.doubt_bound(&named_by);
+        self.change(&needs, bound, |state, number| state.doubt(payload, &named_by, number)).await
     }
 
     /// Makes a change that nobody may refuse, and answers when it is durable.
@@ -268,33 +310,27 @@ impl State {
         mutation
     }
 
-    fn doubt_bound(&self, payload: PayloadId, needed_by: &Key) -> (usize, usize) {
-        let names = self.index.payload(payload).map(|entry| entry.names.iter());
-        let keys = names.into_iter().flatten().chain([needed_by]).map(|key| {
+    fn doubt_bound(&self, needed_by: &[Key]) -> (usize, usize) {
+        let keys = needed_by.iter().map(|key| {
             key.as_bytes().len() + self.index.key(key).map_or(0, |state| state.encoded_bytes())
         });
         (keys.clone().count(), keys.sum())
     }
 
-    /// The payload counts as missing: the keys whose records name it are no longer settled, nor is
-    /// `needed_by`. Said a second time, or of what is not here, it changes nothing.
-    fn doubt(&mut self, payload: PayloadId, needed_by: &Key, number: u64) -> Mutation {
+    /// The payload counts as missing: the keys by which it is needed are no longer settled.
+    /// Said a second time, or of what is not here, it changes nothing.
+    fn doubt(&mut self, payload: PayloadId, needed_by: &[Key], number: u64) -> Mutation {
         let mut mutation = Mutation::default();
         if !self.index.doubt(payload) {
             return mutation;
         }
         let (set, position) = (self.superblock.set.0, self.superblock.position);
         tracing::warn!(set, position, %payload, "shard is wrong; repair will replace it");
-        let names = self.index.payload(payload).map(|entry| entry.names.clone());
-        for key in names.into_iter().flatten().chain([needed_by.clone()]) {
-            // Of a key that began to name it a moment ago not everything need be in memory.
-            if self.index.key(&key).is_none() || self.index.missing(&Needs::key(&key)).is_some() {
-                continue;
-            }
-            let updated = self.index.update(&key, |state| state.unsettle());
+        for key in needed_by {
+            let updated = self.index.update(key, |state| state.unsettle());
             if updated.changed {
-                mutation.push(&self.key_entry(&key));
-                self.index.set_mutation(&key, number);
+                mutation.push(&self.key_entry(key));
+                self.index.set_mutation(key, number);
             }
         }
         mutation

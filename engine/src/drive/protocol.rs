@@ -14,7 +14,7 @@ use crate::acceptor::KeyState;
 use crate::error::Result;
 use crate::format::{Entry, Origin};
 use crate::index::memory::Needs;
-use crate::index::{Freed, Held, Place, Updated};
+use crate::index::{Freed, Held, Place, Updated, payloads_here};
 use crate::journal::{Mutation, Reservation};
 use crate::record::{Kind, Layout, Record};
 use crate::request::{Certificate, Digest, Refusal, Reply, SmallShard};
@@ -24,7 +24,7 @@ use crate::units::{Ballot, Epoch, Key, Keyspace, PayloadId, Slot};
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) async fn digest(self: &Rc<Self>, key: Key, payload: bool) -> Result<Reply> {
-        self.recall_digest(&key).await?;
+        self.recall(&Needs::digest(&key)).await?;
         let (mut digest, wait_for) = self.state.borrow().digest(&key);
         self.durable(wait_for).await?;
         if payload {
@@ -99,8 +99,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     ) -> Result<Reply> {
         let step = Step { key: &key, epoch, record: Some(&record), copy: copy.as_ref() };
         let learn = |state: &mut KeyState| state.learn(slot, &record);
-        let learned = self.step(step, |_| None, learn).await?;
-        self.accepted_reply(learned.map(|_| ()), &record).await
+        match self.step(step, |_| None, learn).await? {
+            Ok(_) => self.accepted(&record).await,
+            Err(refused) => Ok(refused.reply()),
+        }
     }
 
     pub(super) async fn abandon(
@@ -152,14 +154,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         refused
     }
 
-    async fn accepted_reply(
-        self: &Rc<Self>,
-        accepted: std::result::Result<(), Refused>,
-        record: &Record,
-    ) -> Result<Reply> {
-        if let Err(refused) = accepted {
-            return Ok(refused.reply());
-        }
+    /// The answer for a record that is durable here.
+    pub(super) async fn accepted(&self, record: &Record) -> Result<Reply> {
+        self.recall(&Needs::record(record)).await?;
         let wait_for = Cell::new(0);
         let has_shards = self.state.borrow().index.has_shards(record, &wait_for);
         self.durable(wait_for.get()).await?;
@@ -339,7 +336,10 @@ impl State {
     fn take_copy(&mut self, step: &Step<'_>, mutation: &mut Mutation, number: u64) {
         let (Some(copy), Some(record)) = (step.copy, step.record) else { return };
         let Some(payload) = co_staged(record) else { return };
-        let missing = self.index.sound(payload).is_none() && self.index.is_named(payload);
+        let is_wanted =
+            payloads_here(record, self.superblock.set, self.superblock.position).contains(&payload);
+        let missing =
+            is_wanted && self.index.sound(payload).is_none() && self.index.is_named(payload);
         if missing && !copy.is_copy_of(&record.payload(0)) {
             // What stands here may be sound, and nothing takes its place that is not.
             tracing::warn!(%payload, key = ?step.key, "a copy that is not as it was written is refused");

@@ -4,8 +4,9 @@ use std::rc::Rc;
 
 use super::{Drive, RETRY, State};
 use crate::error::{Error, Result};
+use crate::format::Extent;
 use crate::seam::{Runtime, Storage};
-use crate::segment::Room;
+use crate::segment::{Room, Stream};
 use crate::units::BlockCount;
 
 /// Segments by which the storage is grown, at least and at most.
@@ -40,6 +41,40 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 }
             }
         }
+    }
+
+    /// Room for `length` blocks in a row, leaving the reserve free.
+    pub(super) async fn room_in(
+        self: &Rc<Self>,
+        stream: Stream,
+        length: BlockCount,
+        reserve: fn(&State) -> BlockCount,
+    ) -> Result<Extent> {
+        self.journal.check()?;
+        self.room(|state, durable| {
+            let reserve = reserve(state);
+            state.segments.allocate(stream, length, reserve, durable)
+        })
+        .await
+    }
+
+    /// Tells a device that wants to know which segments have become empty.
+    pub(super) fn discard_emptied(self: &Rc<Self>) {
+        if !self.storage.geometry().discards {
+            return;
+        }
+        let drive = Rc::clone(self);
+        self.run_once(|drive| &drive.discards, async move {
+            while drive.check_sound().is_ok() {
+                let durable = drive.journal.durable_reached();
+                let emptied = drive.state.borrow_mut().segments.begin_discard(durable);
+                let Some(segment) = emptied else { break };
+                let discarded = drive.storage.discard(segment.start, segment.length).await;
+                drive.state.borrow_mut().segments.end_discard();
+                discarded?;
+            }
+            Ok(())
+        });
     }
 
     /// Whether it was measured so long ago that there may be room by now.
@@ -119,10 +154,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 }
 
 impl State {
-    /// Blocks kept free for checkpoints: two of everything that is not packed or checkpointed yet.
+    /// Blocks that a merge leaves free, for the next checkpoint.
+    pub(super) fn merge_reserve(&self) -> BlockCount {
+        let changed = BlockCount::covering(self.index.changed_bytes());
+        BlockCount(changed.0 + self.segments.segment_length().0)
+    }
+
+    /// Blocks kept free for checkpoints and merges: what repair and compaction must leave. To delete makes the index
+    /// grow before it makes it shrink.
     pub(crate) fn checkpoint_reserve(&self) -> BlockCount {
-        let bytes = self.index.run_bytes() * 5 / 4 + self.index.in_journal_bytes();
-        BlockCount(BlockCount::covering(bytes).0 + 2 * self.segments.segment_length().0)
+        let index = self.index.tree.runs().blocks();
+        BlockCount(self.merge_reserve().0 + index.0 / 2 + self.segments.segment_length().0)
     }
 
     /// Whether the storage should grow ahead of need. What is kept for checkpoints has to exist: others may take

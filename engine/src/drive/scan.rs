@@ -11,11 +11,40 @@ use crate::format::Entry;
 use crate::index::list::{PAGE_ENTRIES_MAX, Walk};
 use crate::index::memory::Needs;
 use crate::index::range::HashWalk;
+use crate::index::rows::{key_of, payload_name, payload_of};
 use crate::journal::Mutation;
 use crate::request::{DriveStatus, ListPage, ListRequest, Orphan, Reply, ScanEntry, SetMap};
 use crate::seam::{Moment, Runtime, Storage};
+use crate::tree::Table;
+use crate::tree::scan::Scan;
 use crate::turns::AT_ONCE;
 use crate::units::{Incarnation, Key, OperationId, PayloadId};
+
+/// Keys of a drive that are found without a look at the others.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Selection {
+    All,
+    Unsettled,
+    /// Whose head has work pending.
+    Pending,
+    /// That are settled, and that no listing shows.
+    Spent,
+}
+
+impl Selection {
+    pub(super) fn tables(self) -> &'static [Table] {
+        match self {
+            Self::All => &[Table::Keys, Table::Spent],
+            Self::Unsettled => &[Table::Unsettled],
+            Self::Pending => &[Table::Pending],
+            Self::Spent => &[Table::Spent],
+        }
+    }
+
+    pub(super) fn after(self, key: Option<&Key>) -> Scan {
+        Scan::after(self.tables(), key.map(Key::as_bytes))
+    }
+}
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) async fn list(self: &Rc<Self>, request: &ListRequest) -> Result<Reply> {
@@ -27,110 +56,58 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     async fn walk(self: &Rc<Self>, mut walk: Walk<'_>) -> Result<ListPage> {
-        while let Some(from) = walk.from().cloned() {
-            let window = self.window(&from).await?;
-            walk.go_on(&self.state.borrow().index, &window);
-            // A part of the index that was read is looked at to its end.
-            while window.is_part() && walk.from().is_some_and(|from| window.reaches(from)) {
-                walk.go_on(&self.state.borrow().index, &window);
-            }
-            if walk.from().is_some() {
-                self.leave_a_turn().await;
-            }
-        }
+        self.reader().walk(&mut walk.scan(), &mut |index, row| walk.visit(index, row)).await?;
         let (mut page, wait_for) = walk.end();
         page.fingerprint.epoch = self.state.borrow().superblock.map.epoch;
         self.durable(wait_for).await?;
         Ok(page)
     }
 
-    pub(super) async fn scan(self: &Rc<Self>, after: Option<Key>, limit: u32) -> Result<Reply> {
-        let limit = page_limit(limit);
-        let (mut entries, mut wait_for) = (Vec::new(), 0);
-        let mut next = Some(after.map_or(Unbounded, Excluded));
-        while let Some(from) = next.take_if(|_| entries.len() < limit) {
-            let window = self.window(&from).await?;
-            let count = AT_ONCE.min(limit - entries.len());
-            let keys: Vec<Key> = {
-                let state = self.state.borrow();
-                state
-                    .index
-                    .keys_in(&from, &window)
-                    .take(count)
-                    .map(|(key, _)| key.clone())
-                    .collect()
-            };
-            next = match keys.last() {
-                Some(last) if keys.len() == count => Some(Excluded(last.clone())),
-                _ => window.next(),
-            };
-            self.tell_of(keys, &mut entries, &mut wait_for).await?;
-            self.leave_a_turn().await;
+    /// Up to `count` keys behind `after`.
+    pub(super) async fn keys_of(
+        &self,
+        selection: Selection,
+        after: Option<&Key>,
+        count: usize,
+    ) -> Result<Vec<Key>> {
+        let is_settled = self.state.borrow().index.counts.totals().unsettled == 0;
+        if selection == Selection::Unsettled && is_settled {
+            return Ok(Vec::new());
         }
-        self.scanned(entries, limit, wait_for).await
+        self.reader().next(&mut selection.after(after), count, key_of).await
     }
 
-    pub(super) async fn unsettled(
+    pub(super) async fn scan(
         self: &Rc<Self>,
-        after: Option<Key>,
+        selection: Selection,
+        mut after: Option<Key>,
         limit: u32,
     ) -> Result<Reply> {
         let limit = page_limit(limit);
         let (mut entries, mut wait_for) = (Vec::new(), 0);
-        let mut after = after;
         while entries.len() < limit {
             let count = AT_ONCE.min(limit - entries.len());
-            let keys: Vec<Key> = {
-                let state = self.state.borrow();
-                state.index.unsettled_after(after.as_ref()).take(count).cloned().collect()
-            };
-            let is_end = keys.len() < count;
-            after = keys.last().cloned();
-            self.tell_of(keys, &mut entries, &mut wait_for).await?;
-            if is_end {
+            let mut keys = self.keys_of(selection, after.as_ref(), count).await?;
+            self.recall(&Needs { digests: &keys, ..Needs::default() }).await?;
+            for key in &keys {
+                let (digest, mutation) = self.state.borrow().index.digest(key);
+                wait_for = mutation.max(wait_for);
+                // It may have been purged meanwhile.
+                entries.extend(digest.slots.last().map(|newest| ScanEntry {
+                    key: key.clone(),
+                    slot: newest.slot,
+                    certified: newest.certified,
+                    settled: newest.settled,
+                    has_shards: newest.has_shards,
+                }));
+            }
+            if keys.len() < count {
                 break;
             }
+            after = keys.pop();
             self.leave_a_turn().await;
         }
-        self.scanned(entries, limit, wait_for).await
-    }
-
-    /// Adds what is told of `keys`, and the mutation that has to be durable before it is.
-    async fn tell_of(
-        self: &Rc<Self>,
-        keys: Vec<Key>,
-        entries: &mut Vec<ScanEntry>,
-        wait_for: &mut u64,
-    ) -> Result<()> {
-        for key in keys {
-            self.recall_digest(&key).await?;
-            let (digest, mutation) = self.state.borrow().index.digest(&key);
-            *wait_for = (*wait_for).max(mutation);
-            let Some(newest) = digest.slots.last() else {
-                // What could not be read when the drive was opened may have been seen since, for a moment.
-                assert!(self.damage.is_some(), "{key:?} is in the index, and has no slot");
-                continue;
-            };
-            entries.push(ScanEntry {
-                key,
-                slot: newest.slot,
-                certified: newest.certified,
-                settled: newest.settled,
-                has_shards: newest.has_shards,
-            });
-        }
-        Ok(())
-    }
-
-    async fn scanned(
-        self: &Rc<Self>,
-        entries: Vec<ScanEntry>,
-        limit: usize,
-        wait_for: u64,
-    ) -> Result<Reply> {
-        if self.damage.is_none() {
-            self.durable(wait_for).await?;
-        }
+        self.durable(wait_for).await?;
         let more = entries.len() == limit;
         Ok(Reply::Scanned { entries, more })
     }
@@ -140,63 +117,44 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         after: Option<Key>,
         limit: u32,
     ) -> Result<Reply> {
-        let mut walk = HashWalk::new(after, page_limit(limit));
-        while let Some(from) = walk.from().cloned() {
-            let window = self.window(&from).await?;
-            walk.go_on(&self.state.borrow().index, &window);
-        }
+        let mut walk = HashWalk::new(page_limit(limit));
+        let mut keys = Selection::All.after(after.as_ref());
+        self.reader().walk(&mut keys, &mut |index, row| walk.visit(index, row)).await?;
         let (range, wait_for) = walk.end();
         self.durable(wait_for).await?;
         Ok(Reply::RangeHash(range))
     }
 
-    /// Payloads that are here and named by no record, those that are still being staged included.
-    pub(super) async fn orphans(
+    /// Tells of payloads that no record names: the relocated ones, or the orphans. Among these are those that are still
+    /// being staged, and not those that came before the record that says whose they are.
+    pub(super) async fn unnamed(
         self: &Rc<Self>,
-        after: Option<PayloadId>,
-        limit: u32,
-    ) -> Result<Reply> {
-        let orphans = |state: &State, after, count| {
-            let here = state.index.orphans_after(after).take(count);
-            let mut payloads: Vec<PayloadId> =
-                here.chain(state.staged_after(after).take(count)).collect();
-            payloads.sort_unstable();
-            payloads.truncate(count);
-            payloads
-        };
-        self.scan_payloads(after, limit, orphans, true).await
-    }
-
-    pub(super) async fn relocated(
-        self: &Rc<Self>,
-        after: Option<PayloadId>,
-        limit: u32,
-    ) -> Result<Reply> {
-        let relocated =
-            |state: &State, after, count| state.index.relocated_after(after).take(count).collect();
-        self.scan_payloads(after, limit, relocated, false).await
-    }
-
-    /// Tells of the payloads that `next` finds: so many behind one. Where they are to be `sifted`, those are no
-    /// orphans that came before the record that says whose they are.
-    async fn scan_payloads(
-        self: &Rc<Self>,
+        table: Table,
         mut after: Option<PayloadId>,
         limit: u32,
-        next: impl Fn(&State, Option<PayloadId>, usize) -> Vec<PayloadId>,
-        sifted: bool,
     ) -> Result<Reply> {
-        let limit = page_limit(limit);
+        let (limit, sifted) = (page_limit(limit), table == Table::Orphans);
         let (mut entries, mut wait_for) = (Vec::new(), 0);
         loop {
             let count = AT_ONCE.min(limit - entries.len());
-            let payloads = next(&self.state.borrow(), after, count);
+            let name = after.map(payload_name);
+            let mut scan = Scan::after(&[table], name.as_ref().map(|name| &name[..]));
+            let mut payloads = self.reader().next(&mut scan, count, payload_of).await?;
+            if sifted {
+                payloads.extend(self.state.borrow().staged_after(after).take(count));
+                payloads.sort_unstable();
+                payloads.dedup();
+                payloads.truncate(count);
+            }
+            // Side by side, what would else be read one by one.
+            self.recall(&Needs::payloads(&payloads)).await?;
             for payload in &payloads {
-                if sifted && self.is_relocated(*payload).await? {
+                let is_relocated = sifted && self.is_relocated(*payload).await?;
+                self.recall_payload(*payload).await?;
+                if is_relocated {
                     self.state.borrow_mut().index.note_relocated(*payload);
                     continue;
                 }
-                self.recall_payload(*payload).await?;
                 let state = self.state.borrow();
                 let (found, mutation) = state.orphan_entry(*payload, self.runtime.now());
                 entries.extend(found);
@@ -265,6 +223,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if epoch <= self.installed.get() {
             return Ok(Reply::Done);
         }
+        if map.generation > 0 {
+            // No node needs format 1 any more, and none of its releases would understand this map.
+            self.leave_former_format().await?;
+        }
         let bytes = crate::format::map_bytes(map.drives.len());
         let reservation = self.reserve(&Needs::default(), |_| (1, bytes)).await?;
         let mut mutation = Mutation::default();
@@ -286,21 +248,22 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     pub(super) fn usage(&self, after: Option<Incarnation>, limit: u32) -> Reply {
         let state = self.state.borrow();
-        let mut rest = state.index.usages_after(after);
+        let mut rest = state.index.counts.usages_after(after);
         let buckets = rest.by_ref().take(page_limit(limit)).collect();
         Reply::Usage { buckets, more: rest.next().is_some() }
     }
 
     pub(super) fn status(&self) -> DriveStatus {
-        let state = self.state.borrow();
+        let mut state = self.state.borrow_mut();
+        state.segments.collect(self.journal.durable_reached());
         let reserve = state.put_reserve().bytes();
         DriveStatus {
             drive: state.superblock.drive,
             map: state.superblock.map.clone(),
             capacity_bytes: state.segments.capacity().bytes(),
             free_bytes: state.segments.free().bytes().saturating_sub(reserve),
-            keys: state.index.key_count(),
-            unsettled: state.index.unsettled_count() as u64,
+            keys: state.index.counts.totals().keys,
+            unsettled: state.index.counts.totals().unsettled,
             journal_used_bytes: self.journal.used().bytes(),
             payload_bytes: state.index.payload_bytes(),
             scrubbed_bytes: state.scrubbed_bytes(),

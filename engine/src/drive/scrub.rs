@@ -16,7 +16,6 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::pages::Unread;
 use super::payload::{Pin, block_of};
 use super::verify::{small_is_sound, verified_run};
 use super::{Drive, State};
@@ -24,7 +23,11 @@ use crate::checksum::{RUN_BLOCKS, checksum_block};
 use crate::error::{Error, Result};
 use crate::format::Stored;
 use crate::index::Place;
+use crate::index::rows::{payload_name, payload_of};
 use crate::seam::{Moment, Runtime, Storage};
+use crate::tree::Table;
+use crate::tree::piece::Piece;
+use crate::tree::scan::Scan;
 use crate::units::{BlockCount, BlockIndex, Key, PayloadId};
 
 /// Payloads that are looked up at once.
@@ -81,8 +84,8 @@ pub(super) struct Scrub {
     unsound: u64,
     /// Payloads that come next, as far as that was looked up.
     ahead: VecDeque<PayloadId>,
-    /// The pages of the index that this pass has not read, once all payloads are behind it.
-    pages: Option<Unread>,
+    /// The pieces of the index that this pass has not read, once all payloads are behind it.
+    pieces: Option<Vec<Rc<Piece>>>,
 }
 
 /// What is read next: a run, or a whole small shard.
@@ -117,7 +120,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return Ok(Scrubbed::nothing(begins.since(now).min(REST_MAX)));
         }
         let Some(look) = self.next_look().await? else {
-            if let Some(bytes) = self.verify_next_page().await? {
+            if let Some(bytes) = self.verify_next_piece().await? {
                 let took = self.runtime.now().since(now);
                 let rest = self.state.borrow().rest(bytes, took, pace);
                 return Ok(Scrubbed::nothing(rest));
@@ -127,20 +130,20 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let read = self.verify(&look.next).await;
         let took = self.runtime.now().since(now);
         let rest = self.state.borrow().rest(look.next.bytes, took, pace);
+        self.recall_payload(look.next.payload).await?;
         let unsound = self.state.borrow_mut().note_verified(&look.next, read)?;
         self.keep_place();
         Ok(Scrubbed { rest, unsound, is_end: false })
     }
 
-    async fn verify_next_page(self: &Rc<Self>) -> Result<Option<u64>> {
+    async fn verify_next_piece(self: &Rc<Self>) -> Result<Option<u64>> {
         let next = {
             let state = &mut *self.state.borrow_mut();
-            let unread = state.scrub.pages.get_or_insert_with(|| Unread::of(&state.index));
-            unread.next()
+            let unread = state.scrub.pieces.take().unwrap_or_else(|| state.pieces());
+            state.scrub.pieces.insert(unread).pop()
         };
         let Some(next) = next else { return Ok(None) };
-        let bytes = next.bytes();
-        self.verify_page(next).await.map(|()| Some(bytes))
+        self.verify_piece(&next).await.map(|()| Some(next.extent().length.bytes()))
     }
 
     async fn next_look(self: &Rc<Self>) -> Result<Option<Look<R, S>>> {
@@ -168,18 +171,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
             scrub.payload
         };
-        let mut from = Some(from);
-        while let Some(first) = from {
-            let (here, until) = self.payloads_from(first, AHEAD).await?;
-            if let Some((next, _)) = here.first() {
-                let next = *next;
-                let ahead = here.into_iter().map(|(payload, _)| payload);
-                self.state.borrow_mut().scrub.ahead = ahead.collect();
-                return Ok(Some(next));
-            }
-            from = until.map(behind);
-        }
-        Ok(None)
+        let mut scan = Scan::of(&[Table::Payloads], &payload_name(from));
+        let ahead = self.reader().next(&mut scan, AHEAD, payload_of).await?;
+        let next = ahead.first().copied();
+        self.state.borrow_mut().scrub.ahead = ahead.into();
+        Ok(next)
     }
 
     async fn verify(self: &Rc<Self>, next: &Next) -> Result<()> {
@@ -197,11 +193,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// A drive that writes no checkpoint of its own accord writes one for the scrub from time to time.
     fn keep_place(self: &Rc<Self>) {
-        let now = self.runtime.now();
-        if self.checkpoints.since(now) >= PLACE_INTERVAL
-            && self.checkpoints.recent_failure(now).is_none()
-        {
-            self.start_checkpoint();
+        if self.checkpoints.since(self.runtime.now()) >= PLACE_INTERVAL {
+            self.try_checkpoint();
         }
     }
 }
@@ -221,7 +214,7 @@ impl Scrub {
     pub(super) fn resume(at: u64) -> Self {
         let payload = PayloadId(u128::from(at) << 64);
         let ahead = VecDeque::new();
-        Self { payload, run: 0, suspect: None, begins: None, unsound: 0, ahead, pages: None }
+        Self { payload, run: 0, suspect: None, begins: None, unsound: 0, ahead, pieces: None }
     }
 
     pub(super) fn unsound(&self) -> u64 {
@@ -252,7 +245,7 @@ impl State {
         self.scrub.begins = is_end.then_some(next);
         self.go_on_with(PayloadId::default(), 0);
         self.scrub.ahead.clear();
-        self.scrub.pages = None;
+        self.scrub.pieces = None;
         let rest = if is_end { Duration::ZERO } else { REST_MAX };
         Scrubbed { is_end, ..Scrubbed::nothing(rest) }
     }

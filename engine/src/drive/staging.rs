@@ -75,20 +75,21 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if self.state.borrow().index.sound(payload).is_some() {
             return Ok(Reply::Done);
         }
+        let reserve = self.state.borrow().reserve_for(payload);
         let extents = self
-            .room(|state, durable| {
-                let reserve = state.reserve_for(payload);
-                state.segments.allocate_runs(length_blocks, reserve, durable)
-            })
+            .room(|state, durable| state.segments.allocate_runs(length_blocks, reserve, durable))
             .await?;
+        let recalled = self.recall_payload(payload).await;
         let mut state = self.state.borrow_mut();
+        if let Err(error) = recalled {
+            state.release_frames(extents);
+            return Err(error);
+        }
         state.discard_staging(payload);
         let life = state.superblock.life;
         let number = state.next_staging();
         if state.staging.contains_key(&payload) || state.index.sound(payload).is_some() {
-            for extent in extents {
-                state.segments.release_extent(extent, 0);
-            }
+            state.release_frames(extents);
             return Err(Error::Unavailable { reason: "the payload is being staged" });
         }
         let staging = Staging {

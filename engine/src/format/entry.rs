@@ -20,7 +20,13 @@ pub struct Extent {
     pub length: BlockCount,
 }
 
+/// Consecutive bytes of a drive: the first, and how many.
+pub type Span = (u64, u64);
+
 impl Extent {
+    pub fn span(&self) -> Span {
+        (self.start.offset_bytes(), self.length.bytes())
+    }
     pub fn end(&self) -> BlockIndex {
         self.start.plus(self.length)
     }
@@ -39,6 +45,17 @@ pub enum Stored {
 }
 
 impl Stored {
+    /// The bytes that it takes.
+    pub fn spans(&self) -> impl Iterator<Item = Span> {
+        let (extents, packed) = match self {
+            Self::Runs { extents, .. } => (&extents[..], None),
+            Self::Packed { at, offset, bytes, .. } => {
+                (&[][..], Some((at.offset_bytes() + u64::from(*offset), u64::from(*bytes))))
+            }
+        };
+        extents.iter().map(Extent::span).chain(packed).filter(|(_, bytes)| *bytes > 0)
+    }
+
     /// Whether this can be a copy of `other`, as far as lengths and checksums tell.
     pub fn may_be_copy_of(&self, other: &Self) -> bool {
         match (self, other) {
@@ -307,14 +324,19 @@ impl<'a> Fields<'a> {
         Ok(Self { kind: entry[4], rest: &entry[ENTRY_HEADER_BYTES..] })
     }
 
-    fn take(&mut self, count: usize) -> Result<&'a [u8], MalformedEntry> {
+    pub fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+    #[inline]
+    pub fn take(&mut self, count: usize) -> Result<&'a [u8], MalformedEntry> {
         let (taken, rest) = self.rest.split_at_checked(count).ok_or(MalformedEntry("length"))?;
         self.rest = rest;
         Ok(taken)
     }
-    fn rest(&mut self) -> &'a [u8] {
+    pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.rest)
     }
+    #[inline]
     pub fn u8(&mut self) -> Result<u8, MalformedEntry> {
         Ok(self.take(1)?[0])
     }

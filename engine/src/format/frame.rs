@@ -5,8 +5,8 @@ use crate::checksum::crc64;
 use crate::record::{read_u16, read_u32, read_u64, read_u128};
 use crate::units::{BlockCount, BlockIndex, DriveId};
 
-use super::FORMAT;
-
+/// Of the header, which is the same in both formats.
+const VERSION: u16 = 1;
 /// Bytes of a frame before its body.
 pub const FRAME_HEADER_BYTES: usize = 72;
 const HEADER_CRC_AT: usize = 64;
@@ -21,6 +21,9 @@ const _: () = assert!(FRAME_HEADER_BYTES.is_multiple_of(8));
 #[repr(u32)]
 pub enum FrameKind {
     Batch = u32::from_le_bytes(*b"BJnl"),
+    /// A part of a manifest.
+    Runs = u32::from_le_bytes(*b"BTre"),
+    /// Of format 1, as the next.
     RunPage = u32::from_le_bytes(*b"BRun"),
     Manifest = u32::from_le_bytes(*b"BMan"),
 }
@@ -75,7 +78,7 @@ pub fn encode_frame<'a>(
     let body_crc = body_crc(owner, &buffer[FRAME_HEADER_BYTES..end]);
     let head = &mut buffer[..FRAME_HEADER_BYTES];
     head[0..4].copy_from_slice(&(kind as u32).to_le_bytes());
-    head[4..6].copy_from_slice(&FORMAT.to_le_bytes());
+    head[4..6].copy_from_slice(&VERSION.to_le_bytes());
     head[6..8].copy_from_slice(&(FRAME_HEADER_BYTES as u16).to_le_bytes());
     head[8..24].copy_from_slice(&owner.drive.0.to_le_bytes());
     head[24..32].copy_from_slice(&sequence.to_le_bytes());
@@ -98,7 +101,7 @@ pub fn decode_frame_header(
 ) -> Option<FrameHeader> {
     if read_u32(block, 0) != kind as u32
         || read_u64(block, HEADER_CRC_AT) != crc64(&block[..HEADER_CRC_AT]) ^ owner.salt
-        || read_u16(block, 4) != FORMAT
+        || read_u16(block, 4) != VERSION
         || usize::from(read_u16(block, 6)) != FRAME_HEADER_BYTES
         || read_u128(block, 8) != owner.drive.0
         || read_u64(block, 32) != at.0

@@ -1,24 +1,28 @@
 //! One page of a listing. Each page looks at a bounded number of keys; a page that is full, or out
 //! of patience, says where the next one begins. Once a key was found that may be live, a common
-//! prefix is passed over with one seek.
+//! prefix is passed over with one seek. Keys that were deleted stand in another table.
 
 use std::hash::Hasher;
-use std::ops::Bound;
 
 use bytes::Bytes;
 use siphasher::sip::SipHasher13;
 
 use super::Index;
-use super::window::Window;
+use super::rows::{key_of, state_of};
 use crate::acceptor::KeyState;
+use crate::format::MalformedEntry;
 use crate::request::{ListAfter, ListEntry, ListPage, ListRequest, ListedSlot, PageFingerprint};
-use crate::turns::AT_ONCE;
+use crate::tree::scan::{Scan, Step, behind};
+use crate::tree::{Row, Subject, Table};
 use crate::units::{Epoch, KEY_BYTES_MAX, Key, Keyspace};
 
 /// Keys that are looked at, for a page of `limit` entries.
 pub fn looked_at_max(limit: u32) -> usize {
     8 * limit as usize + 1000
 }
+
+/// Rows of keys that went and were not merged away yet, which a page passes over.
+const GONE_MAX: usize = 200_000;
 
 /// Longest page, whatever was asked for.
 pub const PAGE_ENTRIES_MAX: u32 = 2_000;
@@ -34,8 +38,7 @@ pub struct Walk<'a> {
     wait_for: u64,
     looked_at: usize,
     listed: u32,
-    /// Where the walk goes on; `None` when the page is complete.
-    from: Option<Bound<Key>>,
+    gone: usize,
     next: Option<ListAfter>,
 }
 
@@ -53,76 +56,59 @@ impl<'a> Walk<'a> {
             wait_for: 0,
             looked_at: 0,
             listed: 0,
-            from: start(request),
+            gone: 0,
             next: None,
         }
     }
 
-    /// Where it goes on; `None` once the page is complete.
-    pub fn from(&self) -> Option<&Bound<Key>> {
-        self.from.as_ref()
+    /// The rows that it wants to see.
+    pub fn scan(&self) -> Scan {
+        let prefix = self.request.prefix.as_bytes();
+        let from = self.request.after.as_ref().map(|after| match after {
+            ListAfter::Key(key) => behind(key.as_bytes()),
+            ListAfter::Prefix(group) => behind_all(group.as_bytes()),
+        });
+        Scan::of(&[Table::Keys], prefix.max(&from.unwrap_or_default())).within(prefix)
     }
 
-    /// Looks at some keys more: those of `window`, which begins where this goes on.
-    pub fn go_on(&mut self, index: &Index, window: &Window) {
-        let most = self.looked_at + AT_ONCE;
-        while let Some(from) = self.from.take() {
-            if self.looked_at >= most || !window.reaches(&from) {
-                self.from = Some(from);
-                return;
+    pub fn visit(&mut self, index: &Index, row: Row<'_>) -> Result<Step, MalformedEntry> {
+        let Some((key, state)) = state_of(row)? else {
+            self.gone += 1;
+            if self.gone < GONE_MAX {
+                return Ok(Step::Next);
             }
-            self.look_from(index, from, window, most);
+            self.next = Some(ListAfter::Key(key_of(row)?));
+            return Ok(Step::Stop);
+        };
+        let request = self.request;
+        self.looked_at += 1;
+        self.wait_for = self.wait_for.max(index.mutation_of(&key));
+        let mut group = None;
+        if state.may_be_live(request.markers, request.seals) {
+            group =
+                group_bytes(&key, request.prefix.as_bytes().len(), request.delimiter.as_deref());
+            self.show(key, group.map(|bytes| bytes as u32), &state);
         }
-    }
-
-    /// Looks at keys until the page is complete, a group is passed over, the window ends, or `most` were looked at.
-    fn look_from(&mut self, index: &Index, from: Bound<Key>, window: &Window, most: usize) {
-        let (request, prefix) = (self.request, self.request.prefix.as_bytes());
-        let range = index.keys.range((from, Bound::Unbounded));
-        for (key, entry) in range {
-            if !window.has(key) {
-                break;
-            }
-            if !key.as_bytes().starts_with(prefix) {
-                return;
-            }
-            self.looked_at += 1;
-            self.wait_for = self.wait_for.max(entry.mutation);
-            let group = group_bytes(key, prefix.len(), request.delimiter.as_deref());
-            let listed = entry.state.may_be_live(request.markers, request.seals);
-            let passed_group = group.filter(|_| listed).map(|bytes| cut(key, bytes));
-            if listed {
-                self.show(key, group.map(|bytes| bytes as u32), &entry.state);
-            }
-            if self.listed >= self.limit || self.looked_at >= looked_at_max(self.limit) {
-                self.next = Some(match passed_group {
-                    Some(group) => ListAfter::Prefix(group),
-                    None => ListAfter::Key(key.clone()),
-                });
-                return;
-            }
-            if let Some(group) = passed_group {
-                self.from = after_prefix(&group).map(Bound::Included);
-                return;
-            }
-            if self.looked_at >= most {
-                self.from = Some(Bound::Excluded(key.clone()));
-                return;
-            }
+        if self.listed >= self.limit || self.looked_at >= looked_at_max(self.limit) {
+            self.next = Some(match group {
+                Some(bytes) => ListAfter::Prefix(cut(&key_of(row)?, bytes)),
+                None => ListAfter::Key(key_of(row)?),
+            });
+            return Ok(Step::Stop);
         }
-        self.from = window.next();
+        Ok(group.map_or(Step::Next, |bytes| Step::Seek(behind_all(&row.name()[..bytes]))))
     }
 
-    fn show(&mut self, key: &Key, group_bytes: Option<u32>, state: &KeyState) {
+    fn show(&mut self, key: Key, group_bytes: Option<u32>, state: &KeyState) {
         self.listed += 1;
-        hash_entry(&mut self.hash, key, group_bytes, state);
+        hash_entry(&mut self.hash, &key, group_bytes, state);
         if let Some(entries) = &mut self.entries {
             let slots = state.listed().map(|(slot, certified, record)| ListedSlot {
                 slot,
                 certified,
                 accepted: record.cloned(),
             });
-            entries.push(ListEntry { key: key.clone(), group_bytes, slots: slots.collect() });
+            entries.push(ListEntry { key, group_bytes, slots: slots.collect() });
         }
     }
 
@@ -151,29 +137,12 @@ fn hash_entry(hash: &mut SipHasher13, key: &Key, group_bytes: Option<u32>, state
     }
 }
 
-/// Where the page begins; `None` where nothing can follow.
-fn start(request: &ListRequest) -> Option<Bound<Key>> {
-    let prefix = Bound::Included(request.prefix.clone());
-    Some(match &request.after {
-        None => prefix,
-        Some(ListAfter::Key(key)) if *key < request.prefix => prefix,
-        Some(ListAfter::Key(key)) => Bound::Excluded(key.clone()),
-        Some(ListAfter::Prefix(group)) => match after_prefix(group)? {
-            next if next < request.prefix => prefix,
-            next => Bound::Included(next),
-        },
-    })
-}
-
-/// The least key above all that start with `prefix`.
-fn after_prefix(prefix: &Key) -> Option<Key> {
-    let bytes = prefix.as_bytes();
-    let kept = bytes.iter().rposition(|&byte| byte != u8::MAX)?;
-    let mut next = bytes[..=kept].to_vec();
-    next[kept] += 1;
-    // A prefix that ends in 0xff up to the keyspace or the incarnation has shrunk below the form
-    // of a key; nothing in the same incarnation follows it.
-    Key::from_stored(Bytes::from(next))
+/// The least name behind all that begin with `prefix`, which is a key.
+fn behind_all(prefix: &[u8]) -> Subject {
+    let last = prefix.iter().rposition(|&byte| byte != u8::MAX).expect("no keyspace is the last");
+    let mut next = Subject::from(&prefix[..=last]);
+    next[last] += 1;
+    next
 }
 
 /// Length of the common prefix that `key` belongs to, in stored bytes.

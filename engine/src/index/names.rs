@@ -64,8 +64,8 @@ pub(super) fn may_be_kept(key: &Key, named: &Named, before: &[Named], after: &[N
 
 /// The slot below which a decided record that went out of the state is superseded and its payload
 /// free: none where the payload may belong to another key by now.
-pub(super) fn superseding(old: Option<&KeyState>, state: &KeyState) -> Option<Slot> {
+pub(super) fn superseding(old: &KeyState, state: &KeyState) -> Option<Slot> {
     let relocated = |state: &KeyState| state.records().any(|held| held.kind() == Kind::Relocated);
     let (head, _) = state.head()?;
-    (!relocated(state) && !old.is_some_and(relocated)).then_some(head)
+    (!relocated(state) && !relocated(old)).then_some(head)
 }

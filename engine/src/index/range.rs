@@ -3,13 +3,15 @@
 
 use std::cell::Cell;
 use std::hash::Hasher;
-use std::ops::Bound;
 
 use siphasher::sip::SipHasher13;
 
-use super::window::Window;
-use super::{Index, beyond};
+use super::Index;
+use super::rows::state_of;
+use crate::format::MalformedEntry;
 use crate::request::RangeHash;
+use crate::tree::Row;
+use crate::tree::scan::Step;
 use crate::units::{Key, OperationId, Slot};
 
 /// Keys that one hash looks at for each that it may take in.
@@ -26,15 +28,13 @@ pub struct HashWalk {
     limit: usize,
     /// The last key that was looked at.
     last: Option<Key>,
-    /// Where it goes on; `None` when it has come to its end.
-    from: Option<Bound<Key>>,
     /// Whether another key follows.
     is_more: bool,
 }
 
 impl HashWalk {
-    /// Over `limit` keys behind `after`.
-    pub fn new(after: Option<Key>, limit: usize) -> Self {
+    /// Over `limit` keys.
+    pub fn new(limit: usize) -> Self {
         Self {
             hash: SipHasher13::new(),
             wait_for: Cell::new(0),
@@ -43,37 +43,28 @@ impl HashWalk {
             looked_at: 0,
             limit,
             last: None,
-            from: Some(beyond(after)),
             is_more: false,
         }
     }
 
-    pub fn from(&self) -> Option<&Bound<Key>> {
-        self.from.as_ref()
-    }
-
-    /// Looks at the keys of `window`, which begins where this goes on.
-    pub fn go_on(&mut self, index: &Index, window: &Window) {
-        let Some(from) = self.from.take() else { return };
-        let range = index.keys.range((from, Bound::Unbounded));
-        for (key, entry) in range.take_while(|(key, _)| window.has(key)) {
-            if self.hashed == self.limit || self.looked_at == LOOKED_AT_FACTOR * self.limit {
-                self.is_more = true;
-                return;
-            }
-            self.looked_at += 1;
-            self.wait_for.set(self.wait_for.get().max(entry.mutation));
-            let head = entry.state.head().filter(|_| entry.state.is_settled());
-            match head.filter(|(_, record)| index.has_shards(record, &self.wait_for)) {
-                Some((slot, record)) => {
-                    hash_head(&mut self.hash, key, slot, record.operation());
-                    self.hashed += 1;
-                }
-                None => self.is_settled = false,
-            }
-            self.last = Some(key.clone());
+    pub fn visit(&mut self, index: &Index, row: Row<'_>) -> Result<Step, MalformedEntry> {
+        let Some((key, state)) = state_of(row)? else { return Ok(Step::Next) };
+        if self.hashed == self.limit || self.looked_at == LOOKED_AT_FACTOR * self.limit {
+            self.is_more = true;
+            return Ok(Step::Stop);
         }
-        self.from = window.next();
+        self.looked_at += 1;
+        self.wait_for.set(self.wait_for.get().max(index.mutation_of(&key)));
+        let head = state.head().filter(|_| state.is_settled());
+        match head.filter(|(_, record)| index.still_has_shards(record, &self.wait_for)) {
+            Some((slot, record)) => {
+                hash_head(&mut self.hash, &key, slot, record.operation());
+                self.hashed += 1;
+            }
+            None => self.is_settled = false,
+        }
+        self.last = Some(key);
+        Ok(Step::Next)
     }
 
     /// The hash, and the mutation that has to be durable before it is told.

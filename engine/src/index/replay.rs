@@ -1,26 +1,53 @@
-//! Entries that are read back when a drive opens: runs of the index first, then the journal behind them.
+//! Entries that are read back when a drive opens.
 //!
-//! A run may be newer than the first entries of the journal that follow it, so what is known of a key goes back
-//! and forth until all is read. The rules of [`Index::update`] hold from then on.
+//! A checkpoint may be newer than the first entries of the journal that follow it, so what is known of a key goes back
+//! and forth until all is read, and all that follows from it goes along. The rules of [`Index::update`] hold from then on.
 
-use super::{Held, Index, Place};
+use std::cell::Cell;
+
+use super::{Held, Index, Place, payloads_here};
 use crate::acceptor::KeyState;
 use crate::format::Entry;
-use crate::units::Key;
+use crate::record::{PayloadForm, Record};
+use crate::units::{Key, PayloadId};
 
 impl Index {
+    /// The keys and payloads that have to be recalled before `entries` are applied.
+    pub fn needed_by(&self, entries: &[Entry]) -> (Vec<Key>, Vec<PayloadId>) {
+        let (mut keys, mut payloads) = (Vec::new(), Vec::new());
+        for entry in entries {
+            match entry {
+                Entry::KeySet { key, state } => {
+                    keys.push(key.clone());
+                    payloads.extend(self.named_by(&KeyState::decode(state).unwrap_or_default()));
+                }
+                Entry::Certified { key, .. } => keys.push(key.clone()),
+                Entry::Placed { payload, .. }
+                | Entry::Small { payload, .. }
+                | Entry::Freed { payload } => payloads.push(*payload),
+                _ => {}
+            }
+        }
+        (keys, payloads)
+    }
+
+    pub fn named_by(&self, state: &KeyState) -> impl Iterator<Item = PayloadId> {
+        state.records().flat_map(|record| payloads_here(record, self.set, self.position))
+    }
+
     /// Applies an entry that was read back from the drive. Says whether it made sense.
     pub fn apply(&mut self, entry: Entry) -> bool {
         match entry {
             Entry::KeySet { key, state } => {
                 let Ok(state) = KeyState::decode(&state) else { return false };
-                self.replay(&key, |old| *old = state);
+                self.replay(&key, state);
             }
             Entry::Certified { key, certificate, settled } => {
-                self.replay(&key, |state| {
-                    state.certify(certificate, settled);
-                });
+                let mut state = self.key(&key).cloned().unwrap_or_default();
+                state.certify(certificate, settled);
+                self.replay(&key, state);
             }
+            Entry::Placed { stored, .. } if !self.regions.have(&stored) => return false,
             Entry::Placed { payload, origin, stored } => {
                 let held = Held { origin, place: Place::Stored(stored), mutation: 0 };
                 self.hold(payload, held);
@@ -29,23 +56,28 @@ impl Index {
                 let place = Place::Journal { checksum, bytes };
                 self.hold(payload, Held { origin, place, mutation: 0 });
             }
-            Entry::Freed { payload } => {
-                self.remove_held(payload);
-            }
-            Entry::BucketClosed { incarnation } => {
-                self.set_closed(incarnation, true);
-            }
-            Entry::BucketReopened { incarnation } => {
-                self.set_closed(incarnation, false);
-            }
+            Entry::Freed { payload } => self.change_payload(payload, |entry| entry.held = None),
+            Entry::BucketClosed { incarnation } => self.set_closed(incarnation, true),
+            Entry::BucketReopened { incarnation } => self.set_closed(incarnation, false),
             Entry::Start { .. } | Entry::Map(_) | Entry::Mark => {}
         }
         true
     }
 
+    /// Takes over a key of a damaged index, after all payloads: where a shard may have been lost, it is not settled.
+    pub fn take_salvaged(&mut self, key: &Key, mut state: KeyState) {
+        let may_lack = |record: &Record| {
+            record.form() == PayloadForm::Manifest || !self.has_shards(record, &Cell::new(0))
+        };
+        if state.records().any(may_lack) {
+            state.unsettle();
+        }
+        self.replay(key, state);
+    }
+
     /// A change that is read back frees nothing: what was freed says so in an entry of its own.
-    fn replay(&mut self, key: &Key, change: impl FnOnce(&mut KeyState)) {
-        for (payload, held) in self.change(key, change, |_, _| None).freed {
+    fn replay(&mut self, key: &Key, state: KeyState) {
+        for (payload, held) in self.replace(key, state) {
             self.hold(payload, held);
         }
     }

@@ -1,15 +1,27 @@
 //! The index on small cases: names, orphans, what a change frees.
 
+use bytes::Bytes;
+
+use super::audit::Audit;
+use super::memory::Needs;
 use super::*;
-use crate::format::Subject;
+use crate::format::{Entry, Extent, Origin};
 use crate::record::{Etag, Fields, Kind, Layout, PayloadForm};
 use crate::request::Certificate;
-use crate::units::{Ballot, OperationId, SET_DRIVES_MAX, Slot, VersionId};
+use crate::tree::run::Runs;
+use crate::units::{Ballot, BlockCount, BlockIndex, OperationId, SET_DRIVES_MAX, Slot, VersionId};
+use crate::usage::Usage;
 
 const ONE: Slot = Slot { generation: 0, sequence: 1 };
 
+/// Nobody makes room in it: what was recalled once stays at hand.
 fn index() -> Index {
-    Index::new(SetIndex(0), 0, u64::MAX)
+    let journal = Extent { start: BlockIndex(1), length: BlockCount(1) };
+    let regions = Regions { journal, segments_start: journal.end(), segment_length: BlockCount(8) };
+    let mut index = Index::new(SetIndex(0), 0, regions, Tree::new(1, Runs::default()), u64::MAX);
+    let (keys, payloads) = ([key("k")], [7, 8, 9].map(PayloadId));
+    assert!(index.recall_at_once(&Needs { keys: &keys, ..Needs::payloads(&payloads) }));
+    index
 }
 
 fn key(name: &str) -> Key {
@@ -65,6 +77,7 @@ fn hold(index: &mut Index, payload: u128, key: &Key) {
 }
 
 fn learn(index: &mut Index, key: &Key, slot: Slot, record: &Record) -> Vec<u128> {
+    assert!(index.recall_at_once(&Needs::key(key)));
     let updated = index.update(key, |state| state.learn(slot, record));
     updated.freed.iter().map(|(payload, _)| payload.0).collect()
 }
@@ -76,7 +89,12 @@ fn settle(index: &mut Index, key: &Key, slot: Slot, operation: u128) -> Vec<u128
 }
 
 fn orphans(index: &Index) -> Vec<u128> {
-    index.orphans_after(None).map(|payload| payload.0).collect()
+    payloads_in(index, Table::Orphans)
+}
+
+fn payloads_in(index: &Index, table: Table) -> Vec<u128> {
+    let all = index.tree.memtable().from(&table.subject(&[]));
+    all.map(|row| rows::payload_of(row).expect("a payload").0).collect()
 }
 
 #[test]
@@ -89,7 +107,7 @@ fn a_decided_record_takes_its_payload_along_when_it_is_superseded() {
     assert!(learn(&mut index, &key, ONE.next(), &record(Kind::Tombstone, 2, &[], 0)).is_empty());
     assert_eq!(settle(&mut index, &key, ONE.next(), 2), [7]);
     assert!(index.held(PayloadId(7)).is_none() && orphans(&index).is_empty());
-    assert_eq!(index.in_journal_bytes(), 0);
+    assert_eq!(index.in_journal_bytes, 0);
 }
 
 #[test]
@@ -126,7 +144,7 @@ fn a_relocated_payload_that_nothing_names_is_no_orphan() {
     learn(&mut index, &part, ONE.next(), &record(Kind::Relocated, 3, &[], 0));
     assert!(settle(&mut index, &part, ONE.next(), 3).is_empty());
     assert!(orphans(&index).is_empty());
-    assert_eq!(index.relocated_after(None).next(), Some(PayloadId(7)));
+    assert_eq!(payloads_in(&index, Table::Relocated), [7]);
 }
 
 #[test]
@@ -138,7 +156,7 @@ fn what_is_staged_before_its_part_is_relocated_is_no_orphan_afterwards() {
     assert!(index.is_relocated(PayloadId(7)));
     index.note_relocated(PayloadId(7));
     assert!(orphans(&index).is_empty());
-    assert_eq!(index.relocated_after(None).next(), Some(PayloadId(7)));
+    assert_eq!(payloads_in(&index, Table::Relocated), [7]);
 }
 
 #[test]
@@ -146,7 +164,7 @@ fn only_shards_of_this_drive_count() {
     let (mut index, key) = (index(), key("k"));
     learn(&mut index, &key, ONE, &record(Kind::Data, 1, &[7], 5));
     assert!(index.digest(&key).0.slots[0].has_shards, "none is asked of this drive");
-    assert!(index.payload(PayloadId(7)).is_none());
+    assert!(index.payload(PayloadId(7)).is_empty());
     learn(&mut index, &key, ONE.next(), &record(Kind::Data, 2, &[8], 0));
     assert!(!index.digest(&key).0.slots[0].has_shards);
     hold(&mut index, 8, &key);
@@ -245,24 +263,15 @@ fn a_key_does_not_go_back() {
 fn a_payload_is_packed_as_what_it_was() {
     let (mut index, key) = (index(), key("k"));
     hold(&mut index, 7, &key);
-    let at = crate::units::BlockIndex(9);
+    let at = BlockIndex(9);
     let stored = Stored::Packed { checksum: 0, at, offset: 0, bytes: 4 };
     index.repack(PayloadId(7), 0, stored);
-}
-
-/// The entry of a key that has one decided record, which names `payloads`.
-fn key_set(key: &Key, payloads: &[u128]) -> Entry {
-    let mut state = KeyState::default();
-    state.learn(ONE, &record(Kind::Data, 1, payloads, 0)).expect("it is the first");
-    let mut encoded = bytes::BytesMut::new();
-    state.encode(&mut encoded);
-    Entry::KeySet { key: key.clone(), state: encoded.freeze() }
 }
 
 #[test]
 fn versions_count_where_they_are() {
     let mut index = index();
-    let usage = |index: &Index| index.usages_after(None).map(|(_, usage)| usage).next();
+    let usage = |index: &Index| index.counts.usages_after(None).map(|(_, usage)| usage).next();
     let (object, bucket) = (key("k"), Incarnation(1));
     let of_size = |kind, operation| Record::encode(&Fields { size: 10, ..fields(kind, operation) });
     learn(&mut index, &object, ONE, &of_size(Kind::Data, 1));
@@ -282,63 +291,51 @@ fn versions_count_where_they_are() {
     assert_eq!(usage(&index), None, "a part is no object, and what is empty is not listed");
 }
 
-/// A page that could not be read when a damaged drive was opened may be read afterwards.
+/// The tables in which there are rows.
+fn tables(index: &Index) -> Vec<Table> {
+    index.tree.memtable().rows().map(|row| Table::ALL[usize::from(row.subject[0])]).collect()
+}
+
 #[test]
-fn what_turns_up_uncounted_may_be_changed() {
+fn a_key_is_found_by_what_is_left_to_do_and_leaves_nothing_behind() {
     let (mut index, key) = (index(), key("k"));
-    let (state, payload) = (key_set(&key, &[7]), placed(7, &key));
-    index.take_back(Subject::Key(key.clone()), Some(state)).expect("it is sound");
-    index.take_back(Subject::Payload(PayloadId(7)), Some(payload)).expect("it is sound");
+    let mut pending = fields(Kind::Data, 1);
+    pending.annex.pending = crate::record::Pending::EXPIRY;
+    learn(&mut index, &key, ONE, &Record::encode(&pending));
+    assert_eq!(tables(&index), [Table::Keys, Table::Unsettled, Table::Pending]);
+    settle(&mut index, &key, ONE, 1);
+    assert_eq!(tables(&index), [Table::Keys, Table::Pending]);
     learn(&mut index, &key, ONE.next(), &record(Kind::Tombstone, 2, &[], 0));
-    assert_eq!(settle(&mut index, &key, ONE.next(), 2), [7]);
-    assert_eq!((index.held_count(), index.payload_bytes()), (0, 0));
-    assert_eq!(index.usages_after(None).count(), 0);
+    settle(&mut index, &key, ONE.next(), 2);
+    assert_eq!(tables(&index), [Table::Spent]);
+    index.purge(&key);
+    assert_eq!((index.freeze().memory_bytes(), index.key(&key)), (0, None));
 }
 
-fn names_of(index: &Index, payload: u128) -> Vec<&Key> {
-    index.payload(PayloadId(payload)).expect("it is known").names.iter().collect()
-}
-
-fn placed(payload: u128, key: &Key) -> Entry {
-    let origin = Origin { key: key.clone(), operation: OperationId(1), life: 1 };
-    let at = crate::units::BlockIndex(payload as u64);
-    let stored = Stored::Packed { checksum: 0, at, offset: 0, bytes: 1 };
-    Entry::Placed { payload: PayloadId(payload), origin, stored }
+fn place(index: &mut Index, payload: u128, offset: u16) {
+    let origin = Origin { key: key("k"), operation: OperationId(1), life: 1 };
+    let stored = Stored::Packed { checksum: 0, at: BlockIndex(9), offset, bytes: 10 };
+    assert!(index.apply(Entry::Placed { payload: PayloadId(payload), origin, stored }));
 }
 
 #[test]
-fn who_names_a_payload_is_found_again_with_any_memory() {
-    let (one, two) = (key("one"), key("two"));
-    let entries = [
-        key_set(&one, &[1, 2]),
-        key_set(&two, &[3]),
-        placed(1, &one),
-        // Payload 2 is missing, 3 was staged for another key than the one that names it, and 4 is named by none.
-        placed(3, &one),
-        placed(4, &one),
-    ];
-    for memory in [0, u64::MAX] {
-        let mut index = Index::new(SetIndex(0), 0, memory);
-        let mut names = reading::NamesFound::default();
-        for entry in &entries {
-            assert!(index.read_back(entry.clone(), &mut names), "{entry:?}");
-        }
-        let unclear = index.end_reading(&mut names);
-        assert_eq!(unclear, BTreeSet::from([PayloadId(2), PayloadId(3)]));
-        for (key, payloads) in [(&one, &[1, 2][..]), (&two, &[3])] {
-            let Entry::KeySet { state, .. } = key_set(key, payloads) else { unreachable!() };
-            index.name(key, &KeyState::decode(&state).expect("a state"), &unclear);
-        }
-        assert_eq!(names_of(&index, 2), [&one]);
-        assert_eq!(names_of(&index, 3), [&two]);
-        assert_eq!(orphans(&index), [4]);
-        assert_eq!((index.key_count(), index.held_count()), (2, 3));
-        // What stays in runs comes back with its names.
-        for entry in &entries[2..] {
-            let Entry::Placed { payload, .. } = entry else { unreachable!() };
-            index.take_back(Subject::Payload(*payload), Some(entry.clone())).expect("it is sound");
-        }
-        assert_eq!(names_of(&index, 1), [&one]);
-        assert!(!index.is_named(PayloadId(4)));
-    }
+fn an_audit_finds_what_does_not_agree() {
+    let finding = |harm: fn(&mut Index)| {
+        let mut index = index();
+        place(&mut index, 7, 0);
+        learn(&mut index, &key("k"), ONE, &record(Kind::Data, 1, &[7], 0));
+        harm(&mut index);
+        let mut audit = Audit::default();
+        index.tree.memtable().rows().for_each(|row| audit.visit(&index, row).expect("a row"));
+        audit.end(&index, std::iter::empty()).unwrap_or_default()
+    };
+    assert_eq!(finding(|index| place(index, 8, 10)), "");
+    assert!(finding(|index| place(index, 8, 9)).contains("two things stand"));
+    assert!(finding(|index| index.counts = Counts::default()).contains("count of All"));
+    assert!(
+        finding(|index| drop(index.unname(PayloadId(7), &key("k"), false))).contains("Payloads")
+    );
+    let unmarked =
+        finding(|index| index.tree.set(Table::Unsettled.subject(key("k").as_bytes()), true, None));
+    assert!(unmarked.contains("Unsettled"));
 }

@@ -16,7 +16,10 @@ use futures_util::future::join_all;
 
 use crate::client::{Client, EVERYTHING, Mix, check_payload};
 use crate::model::{Model, Shape};
-use crate::support::{SimDrive, digest, format, formatted_disk, in_world, orphans, with_drive};
+use crate::support::{
+    SimDrive, audit, digest, format, formatted_disk, in_world, inspect, make_former, orphans,
+    with_drive,
+};
 
 /// Runs with power cuts, for each mix of requests.
 const SEEDS: u64 = 5;
@@ -70,9 +73,12 @@ impl History {
     }
 }
 
-/// Records a run of several clients, with checkpoints and restarts.
+/// Records a run of several clients, with checkpoints and restarts. Some drives are of format 1 at first.
 fn recorded_run(seed: u64, mix: Mix) -> (Recording, Vec<History>) {
     let disk = formatted_disk(seed);
+    if seed % 4 == 1 {
+        make_former(&disk);
+    }
     disk.record();
     let clock = disk.clone();
     let clock: Rc<dyn Fn() -> usize> = Rc::new(move || clock.recorded());
@@ -83,7 +89,12 @@ fn recorded_run(seed: u64, mix: Mix) -> (Recording, Vec<History>) {
         let steps = 20 + prng.below(120);
         clients.iter_mut().for_each(|client| client.model.doubted.clear());
         clients = with_drive(&disk, seed << 8 | life, move |drive, _| async move {
-            let clients = act_all(&drive, clients, steps).await;
+            let upgrade = async {
+                if life == 2 {
+                    drive.leave_former_format().await.expect("the disk is well");
+                }
+            };
+            let (clients, ()) = futures_util::join!(act_all(&drive, clients, steps), upgrade);
             if life == 1 {
                 drive.close().await.expect("the disk is well");
             } else {
@@ -92,6 +103,7 @@ fn recorded_run(seed: u64, mix: Mix) -> (Recording, Vec<History>) {
             clients
         });
     }
+    assert_eq!(inspect(&disk, async |drive| drive.superblock().format), 2);
     (disk.take_recording(), clients.into_iter().map(History::of).collect())
 }
 
@@ -168,6 +180,7 @@ async fn holds(drive: &Rc<SimDrive>, history: &History) -> Vec<PayloadId> {
 /// Cuts the power again while the drive recovers: it knows the same as before.
 fn cut_twice(disk: &SimDisk, seed: u64, histories: &Rc<Vec<History>>, point: usize) {
     let first = {
+        audit(disk);
         disk.record();
         let known = recover(disk, seed, histories, point);
         with_drive(disk, seed + 1, |drive, _| async move {
@@ -181,6 +194,7 @@ fn cut_twice(disk: &SimDisk, seed: u64, histories: &Rc<Vec<History>>, point: usi
         let cut = prng.index(recording.points() + 1);
         let again = recording.image_at(cut, prng.next_u64());
         assert_eq!(recover(&again, seed, histories, point), first, "cut again at {cut}");
+        audit(&again);
     }
 }
 

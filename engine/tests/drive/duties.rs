@@ -312,7 +312,7 @@ fn a_shard_longer_than_a_segment_reads_back_in_any_piece() {
     });
     in_world(&disk, 18, |storage, _| async move {
         let inspection = Inspection::read(&storage).await.expect("a drive");
-        let verified = inspection.verify().await;
+        let verified = inspection.verify().await.expect("its index is sound");
         assert_eq!((verified.payloads, verified.faults), (1, vec![]));
     });
 }
@@ -349,16 +349,16 @@ fn an_inspection_shows_what_there_is() {
             inspection.copies().iter().all(|copy| copy.as_ref() == Some(inspection.superblock()))
         );
         assert_eq!((inspection.damage(), inspection.superblock().forming), (None, true));
-        assert_eq!(inspection.manifest().runs.len(), 1);
+        assert_eq!(inspection.checkpoint().runs, 1);
         let batches = inspection.batches().await;
         assert_eq!(batches.len(), 2, "the object and the mark");
         assert_eq!(batches[0].entries.len(), 2, "the copy and the state of the key");
-        let keys = inspection.keys(None, 10);
+        let keys = inspection.keys(None, 10).await.expect("they are read");
         assert_eq!(keys.len(), 2);
-        assert_eq!(inspection.key(&key("journaled")).as_ref(), Some(&keys[1].1));
-        assert_eq!(inspection.payloads(None, 10).len(), 3);
-        assert!(inspection.payload(PayloadId(2)).is_some());
-        let live: u64 = inspection.segments().map(|segment| segment.live_bytes).sum();
+        assert_eq!(inspection.key(&key("journaled")).await, Ok(Some(keys[1].1.clone())));
+        assert_eq!(inspection.payloads(None, 10).await.expect("they are read").len(), 3);
+        assert!(inspection.payload(PayloadId(2)).await.expect("it is read").is_some());
+        let live: u64 = inspection.segments().iter().map(|segment| segment.live_bytes).sum();
         assert_eq!(live, 4 * 4096 + 100 + 2 * 4096, "runs, a pack, a page and the manifest");
     });
 }

@@ -12,13 +12,13 @@ use basalt_engine::units::{OperationId, PayloadId, Slot};
 
 use crate::support::{
     JOURNAL_BLOCKS, JOURNAL_START, SEGMENTS_START, check_run, check_small, digest, formatted_disk,
-    idle, in_world, key, list_all, orphans, put, put_ok, request, stage_run, with_drive,
+    idle, in_world, inspect, key, list_all, orphans, put, put_ok, request, stage_run, with_drive,
 };
 
 fn damage_of(disk: &SimDisk) -> Option<Error> {
     in_world(disk, 7, |storage, runtime| async move {
         let drive = Drive::open(runtime, storage).await.expect("it opens");
-        drive.damaged().cloned()
+        drive.damaged()
     })
 }
 
@@ -118,7 +118,7 @@ fn a_drive_that_goes_away_while_it_is_opened_is_not_damaged() {
         let device = disk.clone();
         let opened = in_world(&disk, 2, move |storage, runtime| async move {
             runtime.schedule(after, move || device.vanish());
-            Drive::open(runtime, storage).await.map(|drive| drive.damaged().cloned())
+            Drive::open(runtime, storage).await.map(|drive| drive.damaged())
         });
         match opened {
             Ok(damage) => assert_eq!(damage, None, "gone after {after:?}"),
@@ -237,16 +237,13 @@ fn a_rotten_page_is_written_anew_while_memory_has_the_index() {
             }
             drive.close().await.expect("the disk is well");
         });
-        let pages = |disk: &SimDisk| -> Vec<u64> {
-            let blocks = disk.written_blocks().into_iter().filter(|&at| at >= SEGMENTS_START);
-            blocks.filter(|&at| contains(&disk.peek(at)[..], b"key 7")).collect()
-        };
+        let piece = inspect(&disk, async |drive| drive.index_extents()[0]);
         let device = disk.clone();
         with_drive(&disk, seed, move |drive, _| async move {
             drive.verify_index().await.expect("nothing is wrong yet");
-            pages(&device).into_iter().for_each(|at| device.rot(at, 800));
+            (piece.start.0..piece.end().0).for_each(|at| device.rot(at, 100));
             assert_eq!(drive.verify_index().await.is_ok(), heals, "seed {seed}");
-            assert_eq!(drive.fenced().is_none(), heals, "seed {seed}");
+            assert_eq!(drive.damaged().is_none(), heals, "seed {seed}");
             if heals {
                 drive.verify_index().await.expect("it was written anew");
                 put_ok(&drive, "afterwards", all + 1).await;
@@ -324,7 +321,7 @@ fn wrong_payload_is_found_when_it_is_read_or_verified() {
     in_world(&disk, 2, |storage, _| async move {
         let inspection = Inspection::read(&storage).await.expect("a drive");
         assert_eq!(inspection.damage(), None);
-        let verified = inspection.verify().await;
+        let verified = inspection.verify().await.expect("its index is sound");
         let faulty: Vec<u128> = verified.faults.iter().map(|(payload, _)| payload.0).collect();
         assert_eq!((verified.payloads, faulty), (5, vec![1, 2, 4, 5]));
     });

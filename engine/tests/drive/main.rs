@@ -1,13 +1,15 @@
 //! One drive as its callers see it, on a simulated disk: against a model, across restarts, power
 //! cuts at any point, and faults of the device.
 
-mod bases;
+mod calls;
 mod client;
 mod crash;
 mod duties;
 mod faults;
+mod many;
 mod model;
 mod random;
+mod salvage;
 mod scrub;
 mod space;
 mod support;

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 
 use crate::client::{Client, EVERYTHING, check_payload};
 use crate::model::Model;
-use crate::support::{SimDrive, digest, formatted_disk, orphans, with_drive};
+use crate::support::{SimDrive, audit, digest, formatted_disk, orphans, with_drive};
 
 /// What all clients together know.
 async fn check_all(drive: &Rc<SimDrive>, clients: &[Client]) {
@@ -83,6 +83,7 @@ fn the_drive_knows_what_the_model_knows() {
                 }
                 clients
             });
+            audit(&disk);
         }
     });
 }

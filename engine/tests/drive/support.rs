@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{RunChecksums, seal_run, small_shard};
+use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::drive::{Drive, Format};
+use basalt_engine::format::FORMER_FORMAT;
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{
     Certificate, Digest, ListRequest, Member, Reply, Request, SetMap, SmallShard,
 };
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{SimDisk, SimRuntime, SimStorage, Simulation};
-use basalt_engine::superblock::SetCount;
+use basalt_engine::superblock::{self, SetCount, Superblock};
 use basalt_engine::units::{
     BLOCK_BYTES, Ballot, BlockCount, DeploymentId, DriveId, Epoch, Incarnation, Key, Keyspace,
     OperationId, PayloadId, SET_DRIVES_MAX, SetIndex, Slot, VersionId,
@@ -56,6 +58,31 @@ pub(crate) fn formatted_disk(seed: u64) -> SimDisk {
         Drive::format(&runtime, &storage, &format()).await.expect("the disk is well");
     });
     disk
+}
+
+/// Makes a drive that holds nothing yet one of format 1.
+pub(crate) fn make_former(disk: &SimDisk) {
+    in_world(disk, 1, |storage, _| async move {
+        let found = superblock::open(&storage).await.expect("the disk is well").expect("a drive");
+        let former = Superblock { format: FORMER_FORMAT, ..found };
+        superblock::write(&storage, &former).await.expect("the disk is well");
+    });
+}
+
+/// Asks the drive at rest.
+pub(crate) fn inspect<T: 'static>(
+    disk: &SimDisk,
+    ask: impl AsyncFnOnce(&Inspection<'_, SimStorage>) -> T + 'static,
+) -> T {
+    in_world(disk, 1, |storage, _| async move {
+        ask(&Inspection::read(&storage).await.expect("a drive")).await
+    })
+}
+
+/// All that the drive keeps beside its keys and payloads is as these say.
+pub(crate) fn audit(disk: &SimDisk) {
+    let found = inspect(disk, async |drive| (drive.audit().await, drive.damage()));
+    assert_eq!(found, (Ok(None), None));
 }
 
 /// Runs `work` on an opening of `disk`, in a world of its own, to its end. What is still in flight

@@ -2,8 +2,7 @@
 
 use std::fmt::Write as _;
 
-use basalt_engine::checkpoint::Manifest;
-use basalt_engine::drive::inspect::{Batch, SegmentUse, Verified};
+use basalt_engine::drive::inspect::{Batch, Checkpoint, SegmentUse, Verified};
 use basalt_engine::format::Stored;
 use basalt_engine::index::Place;
 use basalt_engine::record::{Kind, Layout, Record};
@@ -28,6 +27,7 @@ pub(super) fn superblock(superblock: &Superblock, whole_copies: usize) -> String
         superblock.sequence,
         if superblock.forming { ", the deployment was never fully formed" } else { "" }
     );
+    let _ = writeln!(out, "format       {}", superblock.format);
     let _ = writeln!(out, "epoch        {}", map.epoch.0);
     for (member, position) in map.drives.iter().zip(0..) {
         let here = if position == usize::from(superblock.position) { "  (this drive)" } else { "" };
@@ -37,12 +37,13 @@ pub(super) fn superblock(superblock: &Superblock, whole_copies: usize) -> String
     out
 }
 
-pub(super) fn journal(manifest: &Manifest, batches: &[Batch]) -> String {
+pub(super) fn journal(checkpoint: Checkpoint, batches: &[Batch]) -> String {
     let entries: usize = batches.iter().map(|batch| batch.entries.len()).sum();
     format!(
-        "checkpoint   {}, in {} runs\njournal      {} batches behind it, with {entries} entries\n",
-        manifest.checkpoint,
-        manifest.runs.len(),
+        "checkpoint   {}, in {} runs\nindex        {}\njournal      {} batches behind it, with {entries} entries\n",
+        checkpoint.number,
+        checkpoint.runs,
+        capacity::text(checkpoint.bytes),
         batches.len()
     )
 }

@@ -83,6 +83,8 @@ pub struct Host<B: Bay, R: Runtime> {
     empty_since: Cell<Option<Moment>>,
     /// The damaged drive that is read anew now and then.
     read_again: RefCell<Weak<Drive<R, B::Storage>>>,
+    /// The damaged drive that was closed to be salvaged.
+    to_salvage: Cell<Option<DriveId>>,
 }
 
 enum State<R: Runtime, S: Storage> {
@@ -116,6 +118,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             was_open: Cell::new(false),
             empty_since: Cell::new(None),
             read_again: RefCell::default(),
+            to_salvage: Cell::default(),
         })
     }
 
@@ -142,16 +145,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         let drive =
             Drive::open_within(self.runtime.clone(), storage, self.sets, self.sizes.memory_bytes)
                 .await?;
-        if let Some(damage) = drive.damaged() {
-            tracing::error!(
-                drive = self.bay.name(),
-                set = self.set.0,
-                %damage,
-                "drive is damaged: its journal or index lost acknowledged state. It only helps \
-                 to read payloads, and is read again now and then, in case it was only read wrong. If \
-                 this lasts, empty its directory to have it repaired from the others"
-            );
-        } else if drive.is_forming() {
+        if drive.damaged().is_none() && drive.is_forming() {
             drive.mark_formed().await?;
         }
         if let Some(map) = map {
@@ -245,7 +239,8 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Looks after the place for as long as the core runs, whose drives share `silences`. `patience`: for how
-    /// long after a start an empty place may be that of a drive that is mounted late.
+    /// long after a start an empty place may be that of a drive that is mounted late, and a damaged drive may
+    /// only be read wrong.
     pub async fn watch<M: Mailbox>(
         self: Rc<Self>,
         store: Store<M, R>,
@@ -255,7 +250,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         loop {
             self.runtime.sleep(LOOK_INTERVAL).await;
             match self.drive() {
-                Some(drive) => self.watch_open(&drive, &store, &silences).await,
+                Some(drive) => self.watch_open(&drive, &store, patience, &silences).await,
                 None => {
                     silences.borrow_mut().leave(self.seat());
                     self.watch_down(&store, patience).await;
@@ -272,15 +267,16 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         self: &Rc<Self>,
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store<M, R>,
+        patience: Duration,
         silences: &RefCell<Silences>,
     ) {
         match self.probe(drive, silences).await {
+            Ok(()) if drive.damaged().is_some() => self.look_after_damaged(drive, store, patience),
             Ok(()) if self.is_candidate(drive) => {
                 if let Err(error) = self.join(drive.id(), store).await {
                     tracing::warn!(drive = self.bay.name(), %error, "drive cannot join its set yet");
                 }
             }
-            Ok(()) if drive.damaged().is_some() => self.look_after_damaged(drive),
             Ok(()) => self.help_into_the_set(drive, store),
             Err(reason) => {
                 silences.borrow_mut().leave(self.seat());

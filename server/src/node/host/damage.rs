@@ -1,30 +1,52 @@
-//! A damaged drive: one that lacked something when it was opened. It may have been read wrong, because of a
-//! controller, a cable or a memory module that is well again. So it is read anew now and then, and is opened again once
-//! all of it is there.
+//! A damaged drive: one that cannot read something of its journal or its index. It may have been read wrong, because
+//! of a controller, a cable or a memory module that is well again. So it is read anew now and then, and is opened again
+//! once all of it is there.
+//!
+//! Where that lasts, and every other drive of the set is sound and votes, it is salvaged: it becomes a newcomer with
+//! all that it can still read, and gets the rest from the others. Of two damaged drives of a set neither ever is.
 
+use std::cell::Cell;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use basalt_engine::drive::Drive;
+use basalt_engine::Error;
+use basalt_engine::drive::{Drive, Salvaged};
 use basalt_engine::seam::Runtime;
+use basalt_engine::units::DriveId;
+use basalt_net::mailbox::Mailbox;
 
 use super::{Bay, Host};
+use crate::object::Store;
 
-/// From the opening to the first time. Then twice as long each time, up to the most.
-const READ_AGAIN_AFTER: Duration = Duration::from_secs(10);
-const READ_AGAIN_AFTER_MAX: Duration = Duration::from_secs(3600);
+/// From the finding to the first time. Then twice as long each time, up to the most.
+const READ_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const READ_AGAIN_AFTER_MAX: Duration = Duration::from_secs(300);
+/// Between two lines about a salvage.
+const TELL_INTERVAL: Duration = Duration::from_secs(60);
 
 impl<B: Bay, R: Runtime> Host<B, R> {
-    /// Looks after an open drive that is damaged, once for each.
-    pub(super) fn look_after_damaged(self: &Rc<Self>, drive: &Rc<Drive<R, B::Storage>>) {
+    /// Looks after an open drive that is damaged, once for each. It is given `patience` to be read well again.
+    pub(super) fn look_after_damaged<M: Mailbox>(
+        self: &Rc<Self>,
+        drive: &Rc<Drive<R, B::Storage>>,
+        store: &Store<M, R>,
+        patience: Duration,
+    ) {
         let same = Weak::ptr_eq(&self.read_again.borrow(), &Rc::downgrade(drive));
-        if same {
-            return;
-        }
+        let Some(damage) = drive.damaged().filter(|_| !same) else { return };
+        tracing::error!(
+            drive = self.bay.name(),
+            set = self.set.0,
+            %damage,
+            "drive is damaged: its journal or index lost acknowledged state. It only helps to read payloads, and \
+             is read again now and then, in case it was only read wrong. If this lasts for {} s and all other \
+             drives of its set are sound, it is repaired from these. Look at the health of its device",
+            patience.as_secs()
+        );
         self.read_again.replace(Rc::downgrade(drive));
-        let (host, drive) = (self.clone(), Rc::downgrade(drive));
+        let (host, drive, store) = (self.clone(), Rc::downgrade(drive), store.clone());
         self.runtime.spawn(async move {
-            let mut rest = READ_AGAIN_AFTER;
+            let (mut rest, since) = (READ_AGAIN_AFTER, host.runtime.now());
             loop {
                 host.runtime.sleep(rest).await;
                 let Some(drive) = drive.upgrade().filter(|drive| host.has(drive)) else { return };
@@ -37,8 +59,63 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                     host.retire(&drive, "it is opened anew");
                     return;
                 }
+                if host.runtime.now().since(since) >= patience
+                    && host.can_be_spared(&store).await
+                    && host.retire(&drive, "it is damaged, and is being salvaged")
+                {
+                    host.to_salvage.set(Some(drive.id()));
+                    return;
+                }
                 rest = (2 * rest).min(READ_AGAIN_AFTER_MAX);
             }
         });
+    }
+
+    /// Whether the set has everything without this place, which is missing.
+    async fn can_be_spared<M: Mailbox>(&self, store: &Store<M, R>) -> bool {
+        let muster = store.muster(self.set).await;
+        muster.missing == 1 && muster.spare > 0 && muster.deciding_without > 0
+    }
+
+    /// Salvages the drive that stands here, if it is the one that was closed for that. Says whether it did.
+    pub(super) async fn salvage<M: Mailbox>(
+        &self,
+        found: DriveId,
+        store: &Store<M, R>,
+    ) -> Result<bool, Error> {
+        if self.to_salvage.take() != Some(found) || !self.can_be_spared(store).await {
+            return Ok(false);
+        }
+        let (drive, set, began) = (self.bay.name(), self.set.0, self.runtime.now());
+        let told = Cell::new(began);
+        let tell = |Salvaged { kept, of }| {
+            let now = self.runtime.now();
+            if now.since(told.get()) >= TELL_INTERVAL {
+                told.set(now);
+                let per_second = kept / now.since(began).as_secs();
+                let seconds_left = of.saturating_sub(kept).checked_div(per_second);
+                tracing::info!(
+                    drive,
+                    set,
+                    kept,
+                    of,
+                    per_second,
+                    seconds_left,
+                    "drive is being salvaged"
+                );
+            }
+        };
+        let (storage, id) = (self.bay.open().await?, DriveId(self.runtime.random_u128()));
+        let salvage =
+            Drive::salvage(self.runtime.clone(), storage, id, self.sizes.memory_bytes, &tell);
+        let Salvaged { kept, of } = Box::pin(salvage).await?;
+        tracing::info!(
+            drive,
+            set,
+            kept,
+            of,
+            "drive salvaged: the keys and shards that it lacks come from the others"
+        );
+        Ok(true)
     }
 }

@@ -40,8 +40,12 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
         // A drive installs decided maps only; this one may be the first to show a newer one.
         store.learn_map(self.set, identity.map.clone());
-        let map = store.map(self.set);
         let text = |error: &dyn std::fmt::Display| error.to_string();
+        if self.salvage(identity.drive, store).await.map_err(|error| text(&error))? {
+            // It is another one now, which joins at the next look.
+            return Ok(());
+        }
+        let map = store.map(self.set);
         if map.drives[usize::from(self.position.0)].drive == identity.drive {
             self.open().await.map_err(|error| text(&error))?;
             tracing::info!(drive = self.bay.name(), set = self.set.0, "drive is back");

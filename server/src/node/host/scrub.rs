@@ -35,7 +35,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
     }
 
-    /// A damaged drive changes nothing, and is emptied in the end; a candidate holds nothing.
+    /// A damaged drive changes nothing, and is salvaged in the end; a candidate holds nothing.
     fn is_to_be_scrubbed(&self, drive: &Drive<R, B::Storage>) -> bool {
         drive.damaged().is_none() && !self.is_candidate(drive)
     }

@@ -22,7 +22,7 @@ use crate::object::store::Store;
 /// How many drives of a set are there, and how many have to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Muster {
-    /// Drives that do not answer, or do not vote: what only these hold cannot be relied on.
+    /// Drives that do not answer, do not vote, or are damaged: what only these hold cannot be relied on.
     pub missing: usize,
     /// Drives that may be missing while every object of class STANDARD is read. One with less parity may need a
     /// drive that was replaced, which finds its place again.
@@ -47,6 +47,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 answered.push((position, status.drive));
             }
         }
+        // A damaged drive tells how it is, and nothing of any key.
+        let digest = || Request::Digest { key: map_key(set), payload: false };
+        let requests = answered.iter().map(|(position, _)| (*position, digest())).collect();
+        let (mut replies, mut sound) = (self.mailbox().insist(set, requests), DriveSet::EMPTY);
+        let deadline = self.runtime().now().plus(STEP_DEADLINE);
+        while let Some((position, reply)) = self.next_before(&mut replies, deadline).await {
+            if matches!(reply, Reply::Digest(_)) {
+                sound.insert(position);
+            }
+        }
+        answered.retain(|(position, _)| sound.contains(*position));
         let members = self.map(set).drives;
         let is_full = |(position, drive): &&(DriveIndex, DriveId)| {
             members[usize::from(position.0)] == Member { drive: *drive, voting: true }

@@ -1,0 +1,58 @@
+//! How one drive does with ever more keys, and fjall with the same: `bench-index DIRECTORY MIB KEYS...`.
+//!
+//! Each of the two runs in a process of its own with `MIB` MiB for its index. It takes small objects up to each number
+//! of keys, is opened anew, and is asked for keys that are there, for others that are not, and for all of them.
+#![expect(clippy::print_stdout, reason = "a tool")]
+#![expect(clippy::disallowed_methods, reason = "it measures real time")]
+
+mod beside;
+mod drive;
+mod meter;
+mod objects;
+
+use std::path::PathBuf;
+use std::process::{Command, ExitCode};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// In the environment: `basalt` or `fjall`, to measure that one alone.
+const ONLY: &str = "ONLY";
+
+#[derive(Clone)]
+struct Plan {
+    directory: PathBuf,
+    memory_bytes: u64,
+    sizes: Vec<u64>,
+}
+
+fn plan() -> Option<Plan> {
+    let mut arguments = std::env::args().skip(1);
+    let directory = PathBuf::from(arguments.next()?);
+    let numbers: Vec<u64> = arguments.map(|text| text.parse().ok()).collect::<Option<_>>()?;
+    let (mib, sizes) = numbers.split_first()?;
+    let ascend = sizes.first() > Some(&0) && sizes.is_sorted_by(|one, next| one < next);
+    let is_sound = ascend && directory.is_dir();
+    is_sound.then(|| Plan { directory, memory_bytes: mib << 20, sizes: sizes.to_vec() })
+}
+
+fn main() -> ExitCode {
+    let Some(plan) = plan() else {
+        println!(
+            "usage: bench-index DIRECTORY MIB KEYS...; the directory exists, the numbers of keys ascend"
+        );
+        return ExitCode::FAILURE;
+    };
+    match std::env::var(ONLY).as_deref() {
+        Ok("basalt") => drive::measure(&plan),
+        Ok("fjall") => beside::measure(&plan),
+        _ => {
+            for one in ["basalt", "fjall"] {
+                let mut itself = Command::new(std::env::current_exe().expect("this program"));
+                let ended = itself.args(std::env::args().skip(1)).env(ONLY, one).status();
+                assert!(ended.expect("it starts").success(), "{one} was not measured");
+            }
+        }
+    }
+    ExitCode::SUCCESS
+}

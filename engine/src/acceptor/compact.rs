@@ -1,0 +1,64 @@
+//! The state of a key as the index keeps it: for each slot flags, the record, its number, the ballots that are not 0.
+
+use super::{KeyState, SlotState};
+use crate::format::{Fields, MalformedEntry, put_number};
+use crate::record::Record;
+use crate::units::{Ballot, Incarnation, Slot};
+
+const ACCEPTED: u8 = 1;
+const CERTIFIED: u8 = 2;
+const SETTLED: u8 = 4;
+/// The promise follows: it is not ballot 0.
+const PROMISED: u8 = 8;
+/// The ballot of the record follows: it is not the promise.
+const BELOW_PROMISE: u8 = 16;
+
+impl KeyState {
+    /// Appends the state of a key of `bucket`.
+    pub fn encode_compact(&self, bucket: Incarnation, out: &mut Vec<u8>) {
+        for state in &self.slots {
+            let promised = Some(state.promised).filter(|ballot| *ballot != Ballot::FAST);
+            let accepted = state.accepted.as_ref().map(|(ballot, _)| *ballot);
+            let below = accepted.filter(|ballot| *ballot != state.promised);
+            out.push(
+                u8::from(accepted.is_some()) * ACCEPTED
+                    + u8::from(state.certified) * CERTIFIED
+                    + u8::from(state.settled) * SETTLED
+                    + u8::from(promised.is_some()) * PROMISED
+                    + u8::from(below.is_some()) * BELOW_PROMISE,
+            );
+            if let Some((_, record)) = &state.accepted {
+                record.encode_compact(bucket, out);
+            }
+            put_number(out, state.slot.generation.into());
+            put_number(out, state.slot.sequence.into());
+            for ballot in promised.into_iter().chain(below) {
+                put_number(out, ballot.round.into());
+                out.extend(ballot.proposer.to_le_bytes());
+            }
+        }
+    }
+
+    pub fn decode_compact(bucket: Incarnation, bytes: &[u8]) -> Result<Self, MalformedEntry> {
+        let (mut fields, mut state) = (Fields::of(bytes), Self::default());
+        while state.is_empty() || !fields.is_empty() {
+            let flags = fields.u8()?;
+            if flags >= 2 * BELOW_PROMISE {
+                return Err(MalformedEntry("flags"));
+            }
+            let has = |flag: u8| flags & flag != 0;
+            let record = has(ACCEPTED).then(|| Record::decode_compact(bucket, &mut fields));
+            let record = record.transpose()?;
+            let slot = Slot { generation: fields.number()?, sequence: fields.number()? };
+            let mut ballot = |flag, otherwise| match has(flag) {
+                true => Ok(Ballot { round: fields.number()?, proposer: fields.u64()? }),
+                false => Ok::<_, MalformedEntry>(otherwise),
+            };
+            let promised = ballot(PROMISED, Ballot::FAST)?;
+            let accepted = Some(ballot(BELOW_PROMISE, promised)?).zip(record);
+            let (certified, settled) = (has(CERTIFIED), has(SETTLED));
+            state.slots.push(SlotState { slot, promised, accepted, certified, settled });
+        }
+        state.flaw().map_or(Ok(state), |flaw| Err(MalformedEntry(flaw)))
+    }
+}

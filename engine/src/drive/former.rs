@@ -1,0 +1,145 @@
+//! A drive of format 1, until its set says that no node needs that any more.
+//!
+//! Its runs are read into a new index when it opens. That index is written and merged like any other, but no manifest
+//! names it: to format 1 it stands in free room. Checkpoints add a run of format 1 as well, so the release before
+//! may take the drive back at any time. To go over is one checkpoint that names the tree and not those runs; wherever
+//! that is cut, the drive is whole in the one format or the other.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::BytesMut;
+
+use super::{Drive, State};
+use crate::checkpoint::former::{Manifest, Run};
+use crate::error::Result;
+use crate::format::{Entry, Extent, FrameKind, MalformedEntry};
+use crate::index::counts::Counted;
+use crate::index::rows::{payload_of, state_of};
+use crate::index::{Index, Place};
+use crate::seam::{Runtime, Storage};
+use crate::superblock::ManifestPlace;
+use crate::tree::memtable::Memtable;
+use crate::tree::{Row, Subject, Table};
+use crate::turns;
+
+const PAGE_BYTES: u64 = 256 << 10;
+/// These runs are not merged. So many pages are half of what a manifest holds, and up to 32 GiB.
+const PAGES_MAX: usize = 1 << 17;
+
+#[derive(Default)]
+pub(super) struct Former {
+    pub(super) manifest: Manifest,
+    /// What was frozen, and stands in none of its runs: buckets, keys and payloads, in this order.
+    unwritten: BTreeMap<(u8, Subject), Entry>,
+    /// The next checkpoint is of format 2.
+    is_left: bool,
+}
+
+impl<R: Runtime, S: Storage> Drive<R, S> {
+    /// Goes over to format 2, for good.
+    pub async fn leave_former_format(self: &Rc<Self>) -> Result<()> {
+        match &mut self.state.borrow_mut().former {
+            Some(former) => former.is_left = true,
+            None => return Ok(()),
+        }
+        self.checkpoint().await
+    }
+
+    /// Notes what a run of format 1 has to say of the rows that were frozen.
+    pub(super) async fn note_for_former(&self, frozen: &Memtable) {
+        let mut turns = turns::on(&self.runtime);
+        for row in frozen.rows() {
+            {
+                let State { former: Some(former), index, .. } = &mut *self.state.borrow_mut()
+                else {
+                    return;
+                };
+                let said = entry_of(index, row).expect("the index has made this row");
+                former
+                    .unwritten
+                    .extend(said.map(|(rank, entry)| ((rank, row.name().into()), entry)));
+            }
+            turns.one_more().await;
+        }
+    }
+
+    /// Writes a run and the manifest, and adds the frame of that to `frames`.
+    pub(super) async fn write_former(
+        self: &Rc<Self>,
+        checkpoint: u64,
+        frames: &mut Vec<Extent>,
+    ) -> Result<ManifestPlace> {
+        let bodies = self.state.borrow_mut().former_pages();
+        for (body, page) in bodies.iter().zip(0..) {
+            frames.push(self.write_body(FrameKind::RunPage, checkpoint, page, body).await?.extent);
+        }
+        let body = {
+            let mut state = self.state.borrow_mut();
+            let former = state.former.as_mut().expect("only a checkpoint ends it");
+            let run = Run { checkpoint, pages: std::mem::take(frames) };
+            former.manifest.runs.extend(Some(run).filter(|run| !run.pages.is_empty()));
+            former.manifest.checkpoint = checkpoint;
+            former.unwritten.clear();
+            former.manifest.encode()?
+        };
+        let place = self.write_body(FrameKind::Manifest, checkpoint, 0, &body).await?;
+        frames.push(place.extent);
+        Ok(place)
+    }
+}
+
+impl State {
+    /// Whether the next checkpoint is of format 1. Two indexes are not kept at the cost of refusing objects.
+    pub(super) fn stays_former(&self) -> bool {
+        self.former.as_ref().is_some_and(|former| {
+            !former.is_left
+                && former.manifest.pages().count() < PAGES_MAX
+                && self.segments.free() >= self.put_reserve()
+        })
+    }
+
+    fn former_pages(&self) -> Vec<BytesMut> {
+        let most = PAGE_BYTES.min(self.segments.segment_length().bytes() / 4) as usize;
+        let mut pages: Vec<BytesMut> = Vec::new();
+        for entry in self.former.iter().flat_map(|former| former.unwritten.values()) {
+            let mut page = pages.pop_if(|page| page.len() < most).unwrap_or_default();
+            entry.encode_into(&mut page);
+            pages.push(page);
+        }
+        pages
+    }
+}
+
+/// What format 1 says in place of a row, and where among the others.
+fn entry_of(
+    index: &Index,
+    row: Row<'_>,
+) -> std::result::Result<Option<(u8, Entry)>, MalformedEntry> {
+    Ok(match Table::ALL[usize::from(row.subject[0])] {
+        Table::Counts => match (Counted::of(row)?, row.value) {
+            (Counted::Closed(incarnation), Some(_)) => {
+                Some((0, Entry::BucketClosed { incarnation }))
+            }
+            (Counted::Closed(incarnation), None) => {
+                Some((0, Entry::BucketReopened { incarnation }))
+            }
+            _ => None,
+        },
+        // One that is gone stands in the other table: nothing is purged in format 1.
+        Table::Keys | Table::Spent => state_of(row)?.map(|(key, state)| {
+            let mut encoded = BytesMut::new();
+            state.encode(&mut encoded);
+            (1, Entry::KeySet { key, state: encoded.freeze() })
+        }),
+        Table::Payloads => {
+            let payload = payload_of(row)?;
+            let held = index.payload_in(row)?.and_then(|(_, entry)| entry.held);
+            // What stands in the journal came behind the boundary, and is left to that.
+            let held = held.filter(|held| matches!(held.place, Place::Stored(_)));
+            let placed = held.map(|held| held.place.entry(payload, held.origin));
+            Some((2, placed.unwrap_or(Entry::Freed { payload })))
+        }
+        _ => None,
+    })
+}

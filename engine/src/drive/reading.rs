@@ -1,0 +1,179 @@
+//! Reading the pages that the index lacks, until it has its answer.
+//!
+//! What was recalled is at hand until the caller waits for something else: a step calls [`Reader::recall`] last
+//! before it begins. Pages are read without pins: where a piece was given up or moved meanwhile, whatever stands in
+//! its place fails the checksum, and the index is asked again. Any other page that fails makes the drive damaged.
+
+use std::cell::RefCell;
+use std::ops::Range;
+
+use futures_util::StreamExt;
+
+use super::State;
+use crate::buffer::Buffer;
+use crate::checkpoint::TRIES;
+use crate::error::{Class, Error, Result};
+use crate::format::{Entry, MalformedEntry};
+use crate::index::Index;
+use crate::index::memory::Needs;
+use crate::seam::Storage;
+use crate::tree::cache::Lent;
+use crate::tree::piece::{Missing, Pages};
+use crate::tree::scan::{Scan, Step};
+use crate::tree::{Lack, Row};
+use crate::units::{BlockCount, BlockIndex};
+
+/// Pages that are read side by side for one question.
+const SIDE_BY_SIDE: usize = 64;
+
+type Decoded<T> = std::result::Result<T, MalformedEntry>;
+
+pub(super) struct Reader<'a, S, T> {
+    pub(super) storage: &'a S,
+    pub(super) state: &'a RefCell<State>,
+    /// The last mutation that is known to be durable.
+    pub(super) durable: u64,
+    /// Lets others have their turn.
+    pub(super) turn: T,
+}
+
+impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
+    /// Sees to it that everything is at hand that `needs` names.
+    pub(super) async fn recall(&self, needs: &Needs<'_>) -> Result<()> {
+        self.state.borrow_mut().index.make_room(self.durable);
+        let mut lent = Lent::default();
+        loop {
+            let lacks = self.state.borrow_mut().index.recall(needs, &lent);
+            if lacks.is_empty() {
+                return Ok(());
+            }
+            // Most requests never come here, and their futures stay small.
+            Box::pin(self.fetch(lacks, &mut lent, true)).await?;
+        }
+    }
+
+    /// Shows `visit` the rows of `scan`, until it stops or they end.
+    pub(super) async fn walk(
+        &self,
+        scan: &mut Scan,
+        visit: &mut dyn FnMut(&Index, Row<'_>) -> Decoded<Step>,
+    ) -> Result<()> {
+        loop {
+            let gone_on = {
+                let index = &self.state.borrow().index;
+                index.tree.go_on(scan, &mut |row| visit(index, row))
+            };
+            let shared = scan.shares_pages();
+            match gone_on {
+                Ok(true) => return Ok(()),
+                Ok(false) => (self.turn)().await,
+                Err(lack) => Box::pin(self.fetch(vec![lack], &mut scan.lent, shared)).await?,
+            }
+        }
+    }
+
+    /// What `decode` makes of the next `count` rows that are not gone.
+    pub(super) async fn next<V>(
+        &self,
+        scan: &mut Scan,
+        count: usize,
+        decode: fn(Row<'_>) -> Decoded<V>,
+    ) -> Result<Vec<V>> {
+        let mut found = Vec::new();
+        let mut visit = |_: &Index, row: Row<'_>| {
+            if found.len() == count {
+                return Ok(Step::Stop);
+            }
+            found.extend(row.value.map(|_| decode(row)).transpose()?);
+            Ok(Step::Next)
+        };
+        self.walk(scan, &mut visit).await.map(|()| found)
+    }
+
+    /// Applies entries that were read back from `at`, up to the first that makes no sense.
+    pub(super) async fn replay(&self, entries: Vec<Entry>, at: BlockIndex) -> Result<()> {
+        let (keys, payloads) = self.state.borrow().index.needed_by(&entries);
+        self.recall(&Needs { keys: &keys, ..Needs::payloads(&payloads) }).await?;
+        let mut state = self.state.borrow_mut();
+        let is_sound = entries.into_iter().all(|entry| state.replay(entry));
+        is_sound.then_some(()).ok_or(Error::Corrupt { what: "entry", at })
+    }
+
+    /// Reads what is lacking into `lent`, and into the cache if it is `shared`.
+    pub(super) async fn fetch(
+        &self,
+        lacks: Vec<Lack>,
+        lent: &mut Lent,
+        shared: bool,
+    ) -> Result<()> {
+        let mut wanted = Vec::with_capacity(lacks.len());
+        for lack in lacks {
+            let Lack::Page(mut missing) = lack else {
+                let error = Error::Corrupt { what: "row of the index", at: BlockIndex(0) };
+                return Err(self.state.borrow_mut().note_damage(error, None));
+            };
+            // All of a filter is soon asked for.
+            let has_room = self.state.borrow().index.tree.cache().has_room();
+            missing.goes_on |= !shared || (has_room && !missing.is_leaf());
+            wanted.push(missing);
+        }
+        wanted.sort_by_key(|missing| place(missing, &missing.blocks));
+        wanted.dedup_by(|next, before| {
+            next.piece.extent() == before.piece.extent() && next.blocks.end <= reach(before).end
+        });
+        let reads = wanted.iter().map(async |missing| (missing, self.read(missing).await));
+        let mut reads = futures_util::stream::iter(reads).buffer_unordered(SIDE_BY_SIDE);
+        while let Some((missing, read)) = reads.next().await {
+            let mut state = self.state.borrow_mut();
+            let pages = read.map_err(|error| state.note_damage(error, Some(missing)))?;
+            if shared {
+                state.index.tree.cache_mut().keep(&missing.piece, &pages);
+            }
+            lent.add(&missing.piece, pages);
+        }
+        Ok(())
+    }
+
+    /// The page as it stands on the drive, and those behind it if they are wanted; nothing where its piece went away.
+    pub(super) async fn read(&self, missing: &Missing) -> Result<Pages> {
+        let (piece, salt) = (&missing.piece, self.state.borrow().index.tree.salt());
+        let (extent, mut blocks) = (piece.extent(), reach(missing));
+        let at = place(missing, &blocks);
+        let mut error = Error::Corrupt { what: "page of the index", at };
+        if extent.end().0 > self.storage.geometry().length.0 {
+            return Err(error);
+        }
+        for _ in 0..TRIES {
+            let buffer = Buffer::unwritten(BlockCount(blocks.len() as u64));
+            let (buffer, result) = self.storage.read(at, buffer).await;
+            match result.map(|()| piece.decode_pages(salt, blocks.start, &buffer)) {
+                Ok(pages) if !pages.is_empty() => return Ok(pages),
+                Err(error) if error.class() != Class::Drive => return Err(error),
+                _ if piece.is_retired() || piece.extent() != extent => return Ok(Pages::new()),
+                failed => error = failed.err().unwrap_or(error),
+            }
+            blocks = missing.blocks.clone();
+        }
+        Err(error)
+    }
+}
+
+/// The blocks that are read for a page.
+fn reach(missing: &Missing) -> Range<u32> {
+    if missing.goes_on { missing.with_following() } else { missing.blocks.clone() }
+}
+
+fn place(missing: &Missing, blocks: &Range<u32>) -> BlockIndex {
+    missing.piece.extent().start.plus(BlockCount(blocks.start.into()))
+}
+
+impl State {
+    /// Something that the drive once held could not be read. The first damage stays; a drive that is out of reach has
+    /// none by that.
+    pub(super) fn note_damage(&mut self, error: Error, page: Option<&Missing>) -> Error {
+        if error.class() == Class::Drive && self.damage.is_none() {
+            (self.damage, self.lost_page) = (Some(error.clone()), page.cloned());
+        }
+        error
+    }
+}

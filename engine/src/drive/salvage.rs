@@ -1,0 +1,186 @@
+//! Making a new drive of a damaged one, in its place: with every key and payload of which the index can still be
+//! read. Its set brings it the rest, as to any newcomer.
+//!
+//! Invariants:
+//! - It has another id. What it had promised may be forgotten, so no map knows it, and it votes only once it was
+//!   compared with the others.
+//! - Of all that a lost page may have said, nothing is taken over: older runs may say what is not true any more.
+//! - Nothing that can be read is overwritten before the new superblock stands. Where this is cut, the drive is as
+//!   damaged as it was.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use super::opening::{Loaded, zero_journal};
+use super::reading::Reader;
+use super::{Drive, State};
+use crate::acceptor::KeyState;
+use crate::error::{Error, Result};
+use crate::format::{Entry, MalformedEntry, Stored};
+use crate::index::memory::Needs;
+use crate::index::rows::state_of;
+use crate::index::{Index, Place};
+use crate::journal::Boundary;
+use crate::seam::{Runtime, Storage};
+use crate::superblock::{self, Superblock};
+use crate::tree::scan::{Scan, Step};
+use crate::tree::{Row, Table};
+use crate::turns::AT_ONCE;
+use crate::units::{DriveId, Key};
+
+/// How far it is, in keys and payloads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Salvaged {
+    pub kept: u64,
+    /// As far as the drive still knows.
+    pub of: u64,
+}
+
+type Decode<V> = fn(&Index, Row<'_>) -> std::result::Result<Option<V>, MalformedEntry>;
+
+impl<R: Runtime, S: Storage> Drive<R, S> {
+    /// Makes the drive on `storage`, which nobody has open, into drive `id`. Tells how far it is now and then.
+    pub async fn salvage(
+        runtime: R,
+        storage: S,
+        id: DriveId,
+        memory_bytes: u64,
+        tell: &dyn Fn(Salvaged),
+    ) -> Result<Salvaged> {
+        let found = superblock::open(&storage).await?;
+        let found = found.ok_or(Error::Unavailable { reason: "it is not formatted" })?;
+        let turn = async || runtime.sleep(std::time::Duration::ZERO).await;
+        let old = Loaded::read(&storage, found, memory_bytes / 2, turn).await?.state;
+        let was = old.borrow().superblock.clone();
+        let head = Boundary { at: was.regions.journal.start, sequence: 1 };
+        let mut superblock = Superblock { drive: id, scrub_at: 0, ..was.clone() };
+        superblock.root.journal_at = head.at;
+        let mut state = State::new(superblock, memory_bytes / 2);
+        // Nothing begins by itself.
+        state.closing = true;
+        let drive = Self::of(runtime.clone(), storage, Loaded { state: RefCell::new(state), head });
+        let old = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
+        drive.measure_capacity().await;
+        drive.keep_clear_of(&old).await?;
+        let count = |state: &RefCell<State>| {
+            let totals = state.borrow().index.counts.totals();
+            totals.keys + totals.held
+        };
+        let salvaged = || Salvaged { kept: count(&drive.state), of: count(old.state) };
+        drive.take_over(&old, &|| tell(salvaged())).await?;
+        drive.write_checkpoint(was.drive).await?;
+        // No batch of the former drive counts, but a block that cannot be read would.
+        zero_journal(&*drive.storage, was.regions.journal).await?;
+        Ok(salvaged())
+    }
+
+    /// Takes for live whatever the damaged drive has.
+    async fn keep_clear_of(&self, old: &Reader<'_, S, impl AsyncFn()>) -> Result<()> {
+        let mut payloads = Scan::of(&[Table::Payloads], &[]);
+        let mut spans: Vec<_> = old.state.borrow().index_extents().map(|own| own.span()).collect();
+        loop {
+            for (from, bytes) in spans.drain(..) {
+                self.state.borrow_mut().segments.take_over(from + bytes, bytes)?;
+            }
+            let next = old.readable(&mut payloads, Index::payload_in).await?;
+            if next.is_empty() {
+                break;
+            }
+            let stored = next.iter().filter_map(|(_, entry)| entry.stored());
+            spans.extend(stored.flat_map(Stored::spans));
+        }
+        // And what it has counted, in case that the rest is read again.
+        let segments = &mut self.state.borrow_mut().segments;
+        old.state
+            .borrow()
+            .index
+            .counts
+            .segments()
+            .try_for_each(|(end, _)| segments.take_over(end, 1))
+    }
+
+    async fn take_over(
+        self: &Rc<Self>,
+        old: &Reader<'_, S, impl AsyncFn()>,
+        tell: &dyn Fn(),
+    ) -> Result<()> {
+        for bucket in old.state.borrow().index.counts.closed() {
+            self.state.borrow_mut().index.set_closed(bucket, true);
+        }
+        let mut payloads = Scan::of(&[Table::Payloads], &[]);
+        while let next = old.readable(&mut payloads, entry_of).await?
+            && !next.is_empty()
+        {
+            self.reader().replay(next, Default::default()).await?;
+            self.write_what_is_due(tell).await?;
+        }
+        for mut keys in [Table::Keys, Table::Spent].map(|table| Scan::of(&[table], &[])) {
+            while let next = old.readable(&mut keys, |_, row| state_of(row)).await?
+                && !next.is_empty()
+            {
+                self.take_keys(next).await?;
+                self.write_what_is_due(tell).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn take_keys(&self, states: Vec<(Key, KeyState)>) -> Result<()> {
+        let keys: Vec<Key> = states.iter().map(|(key, _)| key.clone()).collect();
+        let named: Vec<_> = {
+            let index = &self.state.borrow().index;
+            states.iter().flat_map(|(_, state)| index.named_by(state)).collect()
+        };
+        self.recall(&Needs { keys: &keys, ..Needs::payloads(&named) }).await?;
+        let index = &mut self.state.borrow_mut().index;
+        states.into_iter().for_each(|(key, state)| index.take_salvaged(&key, state));
+        Ok(())
+    }
+
+    /// As checkpoints and merges do, without a manifest.
+    async fn write_what_is_due(self: &Rc<Self>, tell: &dyn Fn()) -> Result<()> {
+        self.leave_a_turn().await;
+        if self.state.borrow().index.wants_checkpoint() {
+            self.write_changes().await?;
+            while self.merge_a_piece().await? {
+                let mut state = self.state.borrow_mut();
+                let retired = state.index.tree.retired().len();
+                state.release_retired(retired);
+            }
+            tell();
+        }
+        Ok(())
+    }
+}
+
+/// What makes a payload stand where it does, unless its bytes were lost with the journal.
+fn entry_of(index: &Index, row: Row<'_>) -> std::result::Result<Option<Entry>, MalformedEntry> {
+    Ok(index.payload_in(row)?.and_then(|(payload, entry)| {
+        let held = entry.held?;
+        let is_here =
+            matches!(held.place, Place::Stored(_)) || index.in_journal().contains_key(&payload);
+        is_here.then(|| held.place.entry(payload, held.origin))
+    }))
+}
+
+impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
+    /// The next few rows that can be read and make sense.
+    async fn readable<V>(&self, scan: &mut Scan, decode: Decode<V>) -> Result<Vec<V>> {
+        let mut found = Vec::new();
+        loop {
+            {
+                let mut state = self.state.borrow_mut();
+                (state.damage, state.lost_page) = (None, None);
+            }
+            let mut visit = |index: &Index, row: Row<'_>| {
+                if found.len() == AT_ONCE {
+                    return Ok(Step::Stop);
+                }
+                found.extend(decode(index, row).ok().flatten());
+                Ok(Step::Next)
+            };
+            let Err(error) = self.walk(scan, &mut visit).await else { return Ok(found) };
+            scan.pass_over(self.state.borrow().lost_page.as_ref().ok_or(error)?);
+        }
+    }
+}

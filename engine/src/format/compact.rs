@@ -1,0 +1,60 @@
+//! Numbers and bytes in as little room as they need, for what a drive has very many of: the rows of its index.
+
+use super::{Fields, MalformedEntry};
+use crate::units::BlockIndex;
+
+/// Appends a number: seven bits in each byte, the lowest first; the eighth says that another byte follows.
+pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+/// Appends bytes behind their length.
+pub fn put_counted(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_number(out, bytes.len() as u64);
+    out.extend_from_slice(bytes);
+}
+
+/// Appends an id without the zeros at its upper end. Whoever knows a similar one stores how they differ.
+pub fn put_id(out: &mut Vec<u8>, id: u128) {
+    put_counted(out, &id.to_le_bytes()[..16 - id.leading_zeros() as usize / 8]);
+}
+
+impl<'a> Fields<'a> {
+    /// See [`put_number`].
+    #[inline]
+    pub fn number<T: TryFrom<u64>>(&mut self) -> Result<T, MalformedEntry> {
+        let mut number = 0;
+        for shift in (0..u64::BITS).step_by(7) {
+            let byte = self.u8()?;
+            number |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return T::try_from(number).map_err(|_| MalformedEntry("number"));
+            }
+        }
+        Err(MalformedEntry("number"))
+    }
+
+    /// A number that is a place on a drive.
+    pub fn block(&mut self) -> Result<BlockIndex, MalformedEntry> {
+        let block = self.number()?;
+        (block < 1 << 50).then_some(BlockIndex(block)).ok_or(MalformedEntry("block"))
+    }
+
+    /// See [`put_counted`].
+    #[inline]
+    pub fn counted(&mut self) -> Result<&'a [u8], MalformedEntry> {
+        let length = self.number()?;
+        self.take(length)
+    }
+
+    /// See [`put_id`].
+    pub fn id(&mut self) -> Result<u128, MalformedEntry> {
+        let (stored, mut id) = (self.counted()?, [0; 16]);
+        id.get_mut(..stored.len()).ok_or(MalformedEntry("id"))?.copy_from_slice(stored);
+        Ok(u128::from_le_bytes(id))
+    }
+}

@@ -1,0 +1,74 @@
+//! Whether all that follows from keys and payloads is as they say: by one look at every row of an index at rest.
+//! What should be and what is are compared as sums of hashes, so nothing has to be looked up.
+
+use super::counts::Counts;
+use super::rows::{marks_of_key, payload_name, state_of, table_of};
+use super::{Index, Payload, payloads_here};
+use crate::acceptor::KeyState;
+use crate::format::{Extent, MalformedEntry, Span, Stored};
+use crate::tree::filter::hash;
+use crate::tree::{Row, Table};
+use crate::units::{Key, PayloadId};
+
+#[derive(Default)]
+pub struct Audit {
+    /// For each table what should be in it, less what is; for that of payloads, of their names.
+    owed: [u64; Table::ALL.len()],
+    counts: Counts,
+    taken: Vec<Span>,
+}
+
+fn naming(payload: PayloadId, key: &Key) -> Vec<u8> {
+    [&[Table::Payloads as u8][..], &payload_name(payload), key.as_bytes()].concat()
+}
+
+impl Audit {
+    pub fn visit(&mut self, index: &Index, row: Row<'_>) -> Result<(), MalformedEntry> {
+        match Table::ALL[usize::from(row.subject[0])] {
+            Table::Keys | Table::Spent => {
+                let Some((key, state)) = state_of(row)? else { return Ok(()) };
+                self.find(row.subject);
+                let own = table_of(&state).map(|table| table.subject(key.as_bytes()));
+                marks_of_key(&key, &state).iter().chain(&own).for_each(|mark| self.expect(mark));
+                for record in state.records() {
+                    let named = payloads_here(record, index.set, index.position);
+                    named.iter().for_each(|payload| self.expect(&naming(*payload, &key)));
+                }
+                self.counts.change_key(&key, &KeyState::default(), &state);
+            }
+            Table::Payloads => {
+                let Some((payload, entry)) = index.payload_in(row)? else { return Ok(()) };
+                entry.names.iter().for_each(|key| self.find(&naming(payload, key)));
+                entry.marks(payload, &index.regions).iter().for_each(|mark| self.expect(mark));
+                self.counts.change_payload(&index.regions, &Payload::default(), &entry);
+                self.taken.extend(entry.stored().into_iter().flat_map(Stored::spans));
+            }
+            Table::Counts => {}
+            _ => row.value.iter().for_each(|_| self.find(row.subject)),
+        }
+        Ok(())
+    }
+
+    fn expect(&mut self, subject: &[u8]) {
+        let owed = &mut self.owed[usize::from(subject[0])];
+        *owed = owed.wrapping_add(hash(0, subject));
+    }
+    fn find(&mut self, subject: &[u8]) {
+        let owed = &mut self.owed[usize::from(subject[0])];
+        *owed = owed.wrapping_sub(hash(0, subject));
+    }
+
+    /// What is wrong, once all rows were seen. The index itself stands in `own`.
+    pub fn end(mut self, index: &Index, own: impl Iterator<Item = Extent>) -> Option<String> {
+        if let Some(table) = Table::ALL.iter().find(|table| self.owed[**table as usize] != 0) {
+            return Some(format!("the table {table:?} is not as keys and payloads say"));
+        }
+        if let Some(counted) = index.counts.differs_from(&self.counts) {
+            return Some(format!("the count of {counted:?} is not as keys and payloads say"));
+        }
+        self.taken.extend(own.map(|extent| extent.span()));
+        self.taken.sort_unstable();
+        let overlap = self.taken.windows(2).find(|two| two[0].0 + two[0].1 > two[1].0);
+        overlap.map(|two| format!("two things stand at byte {}", two[1].0))
+    }
+}

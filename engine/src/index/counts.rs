@@ -1,0 +1,197 @@
+//! How much there is: in all, in each bucket, in each segment; and which buckets are closed. All of it is in memory
+//! and changes with the keys and payloads themselves. A checkpoint writes what has changed as rows, and a drive that
+//! opens reads these and nothing else of its index.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use super::rows::{Payload, segment_name};
+use crate::acceptor::KeyState;
+use crate::format::{Fields, MalformedEntry, Stored, put_number};
+use crate::superblock::Regions;
+use crate::tree::{Row, Subject, Table, Tree};
+use crate::units::{BlockCount, Incarnation, Key};
+use crate::usage::Usage;
+
+/// Memory of one thing that is counted.
+const COUNT_BYTES: u64 = 80;
+
+/// What is counted, in the order of rows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Counted {
+    /// [`Totals`].
+    All,
+    /// Its [`Usage`].
+    Bucket(Incarnation),
+    /// 1 if it is.
+    Closed(Incarnation),
+    /// Bytes of payload in it, and the block behind the last one that any took since there was none.
+    Segment(u32),
+}
+
+/// Where all of them are 0, there is no row.
+type Numbers = [u64; 4];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Totals {
+    pub keys: u64,
+    pub unsettled: u64,
+    /// Payloads that are here.
+    pub held: u64,
+    /// What is read to verify those that stand in segments.
+    pub stored_bytes: u64,
+}
+
+#[derive(Default)]
+pub struct Counts {
+    numbers: BTreeMap<Counted, Numbers>,
+    /// Since the last checkpoint, and whether there was a row then.
+    changed: BTreeMap<Counted, bool>,
+}
+
+impl Counts {
+    fn get(&self, counted: Counted) -> Numbers {
+        self.numbers.get(&counted).copied().unwrap_or_default()
+    }
+
+    fn change(&mut self, counted: Counted, change: impl FnOnce(Numbers) -> Numbers) {
+        let numbers = self.numbers.entry(counted).or_default();
+        self.changed.entry(counted).or_insert(*numbers != Numbers::default());
+        *numbers = change(*numbers);
+        if *numbers == Numbers::default() {
+            self.numbers.remove(&counted);
+        }
+    }
+
+    /// Something that added `before` adds `now`. A damaged drive may not have read what it had counted.
+    fn exchange(&mut self, counted: Counted, before: Numbers, now: Numbers) {
+        if before != now {
+            self.change(counted, |sum| {
+                std::array::from_fn(|at| (sum[at] + now[at]).saturating_sub(before[at]))
+            });
+        }
+    }
+
+    pub(super) fn change_key(&mut self, key: &Key, before: &KeyState, now: &KeyState) {
+        let all = |state: &KeyState| [!state.is_empty(), !state.is_settled(), false, false];
+        self.exchange(Counted::All, all(before).map(u64::from), all(now).map(u64::from));
+        let usage = |state| {
+            let Usage { objects, versions, markers, bytes } = Usage::of(key, state);
+            [objects, versions, markers, bytes]
+        };
+        self.exchange(Counted::Bucket(key.bucket()), usage(before), usage(now));
+    }
+
+    pub(super) fn change_payload(&mut self, regions: &Regions, before: &Payload, now: &Payload) {
+        let all = |entry: &Payload| {
+            let stored = entry.held.as_ref().filter(|_| entry.stored().is_some());
+            [0, 0, entry.held.is_some().into(), stored.map_or(0, |held| held.read_bytes())]
+        };
+        self.exchange(Counted::All, all(before), all(now));
+        if before.stored() == now.stored() {
+            return;
+        }
+        let segment = |span| Counted::Segment(regions.segment_of(span).expect("it was checked"));
+        for span @ (from, bytes) in now.stored().into_iter().flat_map(Stored::spans) {
+            let behind = BlockCount::covering(from + bytes).0;
+            self.change(segment(span), |[live, end, ..]| [live + bytes, end.max(behind), 0, 0]);
+        }
+        for span @ (_, bytes) in before.stored().into_iter().flat_map(Stored::spans) {
+            self.change(segment(span), |[live, end, ..]| match live.saturating_sub(bytes) {
+                0 => Numbers::default(),
+                live => [live, end, 0, 0],
+            });
+        }
+    }
+
+    pub fn totals(&self) -> Totals {
+        let [keys, unsettled, held, stored_bytes] = self.get(Counted::All);
+        Totals { keys, unsettled, held, stored_bytes }
+    }
+
+    /// How much the buckets behind `after` have, of those that have something.
+    pub fn usages_after(
+        &self,
+        after: Option<Incarnation>,
+    ) -> impl Iterator<Item = (Incarnation, Usage)> {
+        let from = Bound::Excluded(after.map_or(Counted::All, Counted::Bucket));
+        self.numbers.range((from, Bound::Unbounded)).map_while(|(counted, numbers)| {
+            let Counted::Bucket(bucket) = counted else { return None };
+            let [objects, versions, markers, bytes] = *numbers;
+            Some((*bucket, Usage { objects, versions, markers, bytes }))
+        })
+    }
+
+    pub(super) fn is_closed(&self, bucket: Incarnation) -> bool {
+        self.numbers.contains_key(&Counted::Closed(bucket))
+    }
+    pub(super) fn set_closed(&mut self, bucket: Incarnation, closed: bool) {
+        self.change(Counted::Closed(bucket), |_| [closed.into(), 0, 0, 0]);
+    }
+    pub fn closed(&self) -> impl Iterator<Item = Incarnation> {
+        self.numbers.range(Counted::Closed(Incarnation(0))..).map_while(|(counted, _)| {
+            if let Counted::Closed(bucket) = counted { Some(*bucket) } else { None }
+        })
+    }
+
+    /// Of each segment with payload: the byte of the drive behind which there is none in it, and how much there is.
+    pub fn segments(&self) -> impl Iterator<Item = (u64, u64)> {
+        let segments = self.numbers.range(Counted::Segment(0)..);
+        segments.map(|(_, [live, end, ..])| (BlockCount(*end).bytes(), *live))
+    }
+
+    /// Something of which `recounted`, which has seen all keys and payloads, says otherwise.
+    pub(super) fn differs_from(&self, recounted: &Self) -> Option<Counted> {
+        let mut all = self.numbers.keys().chain(recounted.numbers.keys()).copied();
+        all.find(|counted| match (counted, self.get(*counted), recounted.get(*counted)) {
+            (Counted::Closed(_), ..) => false,
+            (Counted::Segment(_), kept, found) => kept[0] != found[0] || kept[1] < found[1],
+            (_, kept, found) => kept != found,
+        })
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.numbers.len() as u64 * COUNT_BYTES
+    }
+
+    pub(super) fn write_to(&mut self, tree: &mut Tree) {
+        for (counted, had) in std::mem::take(&mut self.changed) {
+            let mut value = Vec::new();
+            let numbers = self.numbers.get(&counted);
+            numbers.into_iter().flatten().for_each(|number| put_number(&mut value, *number));
+            tree.set(counted.subject(), had, numbers.map(|_| &value[..]));
+        }
+    }
+
+    pub fn read_back(&mut self, row: Row<'_>) -> Result<(), MalformedEntry> {
+        let Some(mut fields) = row.value.map(Fields::of) else { return Ok(()) };
+        let numbers = [fields.number()?, fields.number()?, fields.number()?, fields.number()?];
+        self.numbers.insert(Counted::of(row)?, numbers);
+        Ok(())
+    }
+}
+
+impl Counted {
+    fn subject(self) -> Subject {
+        let name = |kind: u8, of: &[u8]| Table::Counts.subject(&[&[kind], of].concat());
+        match self {
+            Self::All => name(0, &[]),
+            Self::Bucket(bucket) => name(1, &bucket.0.to_be_bytes()),
+            Self::Closed(bucket) => name(2, &bucket.0.to_be_bytes()),
+            Self::Segment(segment) => name(3, &segment_name(segment)),
+        }
+    }
+
+    /// What a row of [`Table::Counts`] is about.
+    pub fn of(row: Row<'_>) -> Result<Self, MalformedEntry> {
+        let bucket = |name: &[u8]| Some(Incarnation(u64::from_be_bytes(name.try_into().ok()?)));
+        let counted = match row.name() {
+            [0] => Some(Self::All),
+            [1, name @ ..] => bucket(name).map(Self::Bucket),
+            [2, name @ ..] => bucket(name).map(Self::Closed),
+            [3, name @ ..] => name.try_into().ok().map(u32::from_be_bytes).map(Self::Segment),
+            _ => None,
+        };
+        counted.ok_or(MalformedEntry("what is counted"))
+    }
+}

@@ -1,0 +1,242 @@
+//! Keys and payloads as rows of the tree: the one row that holds each, and the rows without a value by which it is
+//! found among others.
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::acceptor::KeyState;
+use crate::checksum::RUN_BLOCKS;
+use crate::format::{
+    Entry, Extent, Fields, MalformedEntry, Origin, Stored, put_counted, put_id, put_number,
+};
+use crate::superblock::Regions;
+use crate::tree::{Row, Subject, Table};
+use crate::units::{BlockCount, KEY_PREFIX_BYTES, Key, OperationId, PayloadId};
+
+/// Where a payload stands.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Place {
+    /// In the journal, with a copy in memory until a checkpoint packs it.
+    Journal {
+        checksum: u64,
+        bytes: Bytes,
+    },
+    Stored(Stored),
+}
+
+impl Place {
+    /// The entry that makes a payload stand here.
+    pub fn entry(&self, payload: PayloadId, origin: Origin) -> Entry {
+        match self {
+            Self::Journal { checksum, bytes } => {
+                Entry::Small { payload, origin, checksum: *checksum, bytes: bytes.clone() }
+            }
+            Self::Stored(stored) => Entry::Placed { payload, origin, stored: stored.clone() },
+        }
+    }
+}
+
+/// A payload that is here.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Held {
+    pub origin: Origin,
+    pub place: Place,
+    /// The mutation that put it there.
+    pub mutation: u64,
+}
+
+impl Held {
+    /// Bytes of the blocks that have to be read to verify it, about.
+    pub fn read_bytes(&self) -> u64 {
+        let blocks = match &self.place {
+            Place::Journal { bytes, .. } => BlockCount::covering(bytes.len().max(1) as u64).0,
+            Place::Stored(Stored::Packed { bytes, .. }) => {
+                BlockCount::covering(u64::from(*bytes).max(1)).0
+            }
+            Place::Stored(Stored::Runs { data_blocks, .. }) => {
+                data_blocks + data_blocks.div_ceil(RUN_BLOCKS)
+            }
+        };
+        BlockCount(blocks).bytes()
+    }
+}
+
+/// A payload that is here, or that a record wants here, or both.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Payload {
+    /// The keys whose records name it, one for each record.
+    pub names: SmallVec<[Key; 1]>,
+    pub held: Option<Held>,
+    /// Nothing names it, and it is known to be no orphan.
+    pub is_relocated: bool,
+}
+
+/// The rows by which something is found.
+pub(super) type Marks = SmallVec<[Subject; 2]>;
+
+/// The table that holds such a state.
+pub(super) fn table_of(state: &KeyState) -> Option<Table> {
+    (!state.is_empty()).then(|| if state.is_spent() { Table::Spent } else { Table::Keys })
+}
+
+pub(super) fn marks_of_key(key: &Key, state: &KeyState) -> Marks {
+    let is_pending = state.head().is_some_and(|(_, record)| record.is_pending());
+    let tables = [(!state.is_settled(), Table::Unsettled), (is_pending, Table::Pending)];
+    tables.iter().filter(|(is, _)| *is).map(|(_, table)| table.subject(key.as_bytes())).collect()
+}
+
+/// The key that a row is about.
+pub fn key_of(row: Row<'_>) -> Result<Key, MalformedEntry> {
+    Key::from_stored(Bytes::copy_from_slice(row.name())).ok_or(MalformedEntry("key"))
+}
+
+/// The key of a row with its state, unless it is gone.
+pub fn state_of(row: Row<'_>) -> Result<Option<(Key, KeyState)>, MalformedEntry> {
+    let Some(value) = row.value else { return Ok(None) };
+    let key = key_of(row)?;
+    Ok(Some(KeyState::decode_compact(key.bucket(), value)?).map(|state| (key, state)))
+}
+
+pub fn payload_name(payload: PayloadId) -> [u8; 16] {
+    payload.0.to_be_bytes()
+}
+
+/// The payload that a row is about.
+pub fn payload_of(row: Row<'_>) -> Result<PayloadId, MalformedEntry> {
+    let name = row.name().last_chunk().ok_or(MalformedEntry("payload id"))?;
+    Ok(PayloadId(u128::from_be_bytes(*name)))
+}
+
+/// What the names in [`Table::Places`] begin with, of payloads in one segment.
+pub fn segment_name(segment: u32) -> [u8; 4] {
+    segment.to_be_bytes()
+}
+
+/// The lowest two bits of a payload's flags say where it stands; 0: it is not here.
+const IN_JOURNAL: u8 = 1;
+const PACKED: u8 = 2;
+const IN_RUNS: u8 = 3;
+const RELOCATED: u8 = 4;
+/// The first of its names is the key under which it was staged.
+const NAMED_BY_ORIGIN: u8 = 8;
+
+impl Payload {
+    /// Whether there is nothing to say of it.
+    pub(super) fn is_empty(&self) -> bool {
+        self.names.is_empty() && self.held.is_none()
+    }
+
+    pub fn stored(&self) -> Option<&Stored> {
+        match &self.held.as_ref()?.place {
+            Place::Stored(stored) => Some(stored),
+            Place::Journal { .. } => None,
+        }
+    }
+
+    pub(super) fn marks(&self, payload: PayloadId, regions: &Regions) -> Marks {
+        let (name, mut marks) = (payload_name(payload), Marks::new());
+        for span in self.stored().into_iter().flat_map(Stored::spans) {
+            let segment = regions.segment_of(span).expect("a payload stands in segments");
+            let mut place = Table::Places.subject(&segment_name(segment));
+            place.extend_from_slice(&name);
+            if !marks.contains(&place) {
+                marks.push(place);
+            }
+        }
+        if self.held.is_some() && self.names.is_empty() {
+            let table = if self.is_relocated { Table::Relocated } else { Table::Orphans };
+            marks.push(table.subject(&name));
+        }
+        marks
+    }
+
+    /// The bytes of one that stands in the journal are left to that.
+    pub fn encode(&self, payload: PayloadId, out: &mut Vec<u8>) {
+        let origin = self.held.as_ref().map(|held| &held.origin.key);
+        let by_origin = origin.is_some() && self.names.first() == origin;
+        let form = self.held.as_ref().map_or(0, |held| match held.place {
+            Place::Journal { .. } => IN_JOURNAL,
+            Place::Stored(Stored::Packed { .. }) => PACKED,
+            Place::Stored(Stored::Runs { .. }) => IN_RUNS,
+        });
+        out.push(
+            form + u8::from(self.is_relocated) * RELOCATED + u8::from(by_origin) * NAMED_BY_ORIGIN,
+        );
+        if let Some(Held { origin, place, .. }) = &self.held {
+            put_id(out, origin.operation.0 ^ payload.0);
+            put_key(out, &origin.key);
+            put_number(out, origin.life);
+            put_place(out, place);
+        }
+        self.names[usize::from(by_origin)..].iter().for_each(|key| put_key(out, key));
+    }
+
+    pub fn decode(payload: PayloadId, value: &[u8]) -> Result<Self, MalformedEntry> {
+        let mut fields = Fields::of(value);
+        let flags = fields.u8()?;
+        let mut found = Self { is_relocated: flags & RELOCATED != 0, ..Self::default() };
+        if flags & IN_RUNS != 0 {
+            let operation = OperationId(fields.id()? ^ payload.0);
+            let origin = Origin { operation, key: key(&mut fields)?, life: fields.number()? };
+            found.names.extend((flags & NAMED_BY_ORIGIN != 0).then(|| origin.key.clone()));
+            let place = place(&mut fields, flags & IN_RUNS)?;
+            found.held = Some(Held { origin, place, mutation: 0 });
+        }
+        while !fields.is_empty() {
+            found.names.push(key(&mut fields)?);
+        }
+        let is_sound = flags < 2 * NAMED_BY_ORIGIN && !found.is_empty();
+        is_sound.then_some(found).ok_or(MalformedEntry("flags"))
+    }
+}
+
+fn put_key(out: &mut Vec<u8>, key: &Key) {
+    out.extend_from_slice(&key.as_bytes()[..KEY_PREFIX_BYTES]);
+    put_counted(out, key.name());
+}
+
+fn key(fields: &mut Fields<'_>) -> Result<Key, MalformedEntry> {
+    let stored = [fields.take(KEY_PREFIX_BYTES)?, fields.counted()?].concat();
+    Key::from_stored(stored.into()).ok_or(MalformedEntry("key"))
+}
+
+fn put_place(out: &mut Vec<u8>, place: &Place) {
+    match place {
+        Place::Journal { checksum, .. } => out.extend(checksum.to_le_bytes()),
+        Place::Stored(Stored::Packed { checksum, at, offset, bytes }) => {
+            out.extend(checksum.to_le_bytes());
+            for number in [at.0, u64::from(*offset), u64::from(*bytes)] {
+                put_number(out, number);
+            }
+        }
+        Place::Stored(Stored::Runs { data_blocks, extents }) => {
+            put_number(out, *data_blocks);
+            put_number(out, extents.len() as u64);
+            for extent in extents {
+                put_number(out, extent.start.0);
+                put_number(out, extent.length.0);
+            }
+        }
+    }
+}
+
+fn place(fields: &mut Fields<'_>, form: u8) -> Result<Place, MalformedEntry> {
+    Ok(match form {
+        IN_JOURNAL => Place::Journal { checksum: fields.u64()?, bytes: Bytes::new() },
+        PACKED => Place::Stored(Stored::Packed {
+            checksum: fields.u64()?,
+            at: fields.block()?,
+            offset: fields.number()?,
+            bytes: fields.number()?,
+        }),
+        _ => {
+            let (data_blocks, count): (u32, u32) = (fields.number()?, fields.number()?);
+            let extents = (0..count).map(|_| {
+                let start = fields.block()?;
+                Ok(Extent { start, length: BlockCount(fields.number::<u32>()?.into()) })
+            });
+            let extents = extents.collect::<Result<_, MalformedEntry>>()?;
+            Place::Stored(Stored::Runs { data_blocks: data_blocks.into(), extents })
+        }
+    })
+}

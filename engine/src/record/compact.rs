@@ -1,0 +1,87 @@
+//! A record as the index keeps it: the same, to the byte, in half the room. Nothing stands twice, and what
+//! neighbouring keys have in common comes first, where a page leaves it out ([`crate::tree::leaf`]).
+
+use super::{HEADER_BYTES, PAYLOAD_BYTES, Record, payloads_start};
+use super::{read_u16, read_u32, read_u64, read_u128};
+use crate::format::{Fields, MalformedEntry, put_counted, put_id, put_number};
+use crate::units::Incarnation;
+
+/// Numbers of four bytes in the header: version, kind, class and form; lineage and annex; parts; length of the metadata.
+const WORDS: [usize; 4] = [0, 92, 72, 88];
+/// And in a layout: codec and shards; unit; set and part; what is reserved.
+const LAYOUT_WORDS: [usize; 4] = [24, 28, 32, 36];
+const WRONG: MalformedEntry = MalformedEntry("record");
+
+impl Record {
+    /// Appends the record of a key of `bucket`.
+    pub fn encode_compact(&self, bucket: Incarnation, out: &mut Vec<u8>) {
+        let (bytes, operation) = (&self.0[..], self.operation().0);
+        let (header, rest) = bytes.split_at(payloads_start(bytes));
+        let (layouts, rest) = rest.split_at(self.payload_count() * PAYLOAD_BYTES);
+        let (checksums, tail) = rest.split_at(read_u16(bytes, 78).into());
+        put_counted(out, tail);
+        put_counted(out, &header[HEADER_BYTES..]);
+        put_number(out, self.payload_count() as u64);
+        put_number(out, checksums.len() as u64);
+        WORDS.iter().for_each(|at| put_number(out, read_u32(bytes, *at).into()));
+        put_number(out, self.incarnation().0 ^ bucket.0);
+        put_id(out, self.version().0 ^ operation);
+        for layout in layouts.chunks_exact(PAYLOAD_BYTES) {
+            LAYOUT_WORDS.iter().for_each(|at| put_number(out, read_u32(layout, *at).into()));
+            put_number(out, read_u64(layout, 16) ^ self.size());
+            put_id(out, read_u128(layout, 0) ^ operation);
+            put_id(out, read_u128(layout, 40));
+        }
+        put_number(out, self.size());
+        put_number(out, self.modified_ms());
+        out.extend(operation.to_le_bytes());
+        put_id(out, read_u128(bytes, 56));
+        out.extend_from_slice(checksums);
+    }
+
+    pub fn decode_compact(
+        bucket: Incarnation,
+        fields: &mut Fields<'_>,
+    ) -> Result<Self, MalformedEntry> {
+        let (tail, origin) = (fields.counted()?, fields.counted()?);
+        let (payloads, checksums): (u8, u16) = (fields.number()?, fields.number()?);
+        let layouts_at = HEADER_BYTES + origin.len();
+        let layouts_end = layouts_at + usize::from(payloads) * PAYLOAD_BYTES;
+        let layouts = (layouts_at..layouts_end).step_by(PAYLOAD_BYTES);
+        let length = layouts_end + usize::from(checksums) + tail.len();
+        let mut bytes = Vec::with_capacity(length);
+        bytes.resize(layouts_end, 0);
+        bytes[HEADER_BYTES..layouts_at].copy_from_slice(origin);
+        let out = &mut bytes[..];
+        mix(out, 4, (length as u32).to_le_bytes());
+        mix(out, 76, [payloads]);
+        mix(out, 78, checksums.to_le_bytes());
+        for at in WORDS {
+            mix(out, at, fields.number::<u32>()?.to_le_bytes());
+        }
+        mix(out, 80, (fields.number::<u64>()? ^ bucket.0).to_le_bytes());
+        mix(out, 24, fields.id()?.to_le_bytes());
+        for layout in layouts.clone() {
+            for at in LAYOUT_WORDS {
+                mix(out, layout + at, fields.number::<u32>()?.to_le_bytes());
+            }
+            mix(out, layout + 16, fields.number::<u64>()?.to_le_bytes());
+            mix(out, layout, fields.id()?.to_le_bytes());
+            mix(out, layout + 40, fields.id()?.to_le_bytes());
+        }
+        let size = fields.number::<u64>()?.to_le_bytes();
+        layouts.clone().map(|layout| layout + 16).chain([48]).for_each(|at| mix(out, at, size));
+        mix(out, 40, fields.number::<u64>()?.to_le_bytes());
+        let operation = fields.u128()?.to_le_bytes();
+        layouts.chain([8, 24]).for_each(|at| mix(out, at, operation));
+        mix(out, 56, fields.id()?.to_le_bytes());
+        bytes.extend_from_slice(fields.take(checksums.into())?);
+        bytes.extend_from_slice(tail);
+        Self::decode(bytes.into()).map_err(|_| WRONG)
+    }
+}
+
+/// XORs what stands at `at`, which begins as zeros.
+fn mix<const N: usize>(bytes: &mut [u8], at: usize, with: [u8; N]) {
+    bytes[at..at + N].iter_mut().zip(with).for_each(|(byte, other)| *byte ^= other);
+}

@@ -1,0 +1,242 @@
+//! Ordered tables of rows, of any size, in fixed memory: a log-structured merge tree. It knows nothing of what rows
+//! mean ([`crate::index`]), and never waits: what it lacks to answer, it names ([`Missing`]), and is asked again
+//! when that was read (`drive/reading.rs`). So every answer is true at the moment at which it is given.
+//!
+//! Changes gather in a [`memtable`]. A checkpoint freezes that and writes it as a [`run`]; runs are [`merge`]d one
+//! [`piece`] at a time. A piece consists of [`page`]s: [`leaf`]s with rows, a guide to these, and a [`filter`]. All
+//! pages share one [`cache`]. [`scan`] goes through rows in their order.
+//!
+//! Invariants:
+//! - Of what several layers say of a subject the newest counts: the memtable, the frozen one, the runs from last to
+//!   first.
+//! - A row *shadows* exactly if the layers below it have a value for its subject. So the end of a row that shadows
+//!   nothing leaves nothing behind, and the garbage in the tree is known without looking for it.
+//! - Pieces never change. The room of one that is retired is given up once a durable manifest does without it.
+
+pub mod cache;
+pub mod filter;
+pub mod leaf;
+pub mod memtable;
+pub mod merge;
+pub mod page;
+pub mod piece;
+pub mod run;
+pub mod scan;
+
+use std::rc::Rc;
+
+use cache::{Cache, Lent};
+use memtable::Memtable;
+use piece::{Built, Missing, Piece};
+use run::{Run, Runs};
+use smallvec::SmallVec;
+
+use crate::format::{Extent, MalformedEntry};
+use crate::units::BlockIndex;
+
+/// What a row is about: the number of its table, and a name within that.
+pub type Subject = SmallVec<[u8; 32]>;
+
+/// The tables, in their order. The numbers are stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum Table {
+    /// The states of keys that a listing may show.
+    Keys = 0,
+    /// The states of all other keys.
+    Spent = 1,
+    Payloads = 2,
+    /// Which payloads stand in which segment.
+    Places = 3,
+    Unsettled = 4,
+    Pending = 5,
+    Orphans = 6,
+    Relocated = 7,
+    Counts = 8,
+}
+
+impl Table {
+    pub const ALL: [Self; 9] = [
+        Self::Keys,
+        Self::Spent,
+        Self::Payloads,
+        Self::Places,
+        Self::Unsettled,
+        Self::Pending,
+        Self::Orphans,
+        Self::Relocated,
+        Self::Counts,
+    ];
+
+    pub fn subject(self, name: &[u8]) -> Subject {
+        let mut subject = Subject::with_capacity(1 + name.len());
+        subject.push(self as u8);
+        subject.extend_from_slice(name);
+        subject
+    }
+}
+
+/// Whether rows of this table are asked for one by one. The others are only gone through, and no filter knows them.
+fn is_sought(subject: &[u8]) -> bool {
+    subject[0] <= Table::Payloads as u8
+}
+
+/// What one layer says of a subject.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Row<'a> {
+    pub subject: &'a [u8],
+    /// `None`: it is gone.
+    pub value: Option<&'a [u8]>,
+    pub shadows: bool,
+}
+
+impl<'a> Row<'a> {
+    pub fn name(&self) -> &'a [u8] {
+        &self.subject[1..]
+    }
+}
+
+/// Why there is no answer.
+#[derive(Debug)]
+pub enum Lack {
+    Page(Missing),
+    /// Something has passed its checksum and makes no sense.
+    Sense(MalformedEntry),
+}
+
+impl From<MalformedEntry> for Lack {
+    fn from(malformed: MalformedEntry) -> Self {
+        Self::Sense(malformed)
+    }
+}
+
+pub struct Tree {
+    /// Of the drive: it binds pages, and keeps clients from choosing names that filters cannot tell apart.
+    salt: u64,
+    memtable: Memtable,
+    frozen: Option<Rc<Memtable>>,
+    runs: Runs,
+    cache: Cache,
+    /// Where pieces stood that the runs do not have any more, and a manifest may.
+    retired: Vec<Extent>,
+}
+
+impl Tree {
+    pub fn new(salt: u64, runs: Runs) -> Self {
+        let (memtable, cache) = (Memtable::default(), Cache::default());
+        Self { salt, memtable, frozen: None, runs, cache, retired: Vec::new() }
+    }
+
+    pub fn salt(&self) -> u64 {
+        self.salt
+    }
+    pub fn runs(&self) -> &Runs {
+        &self.runs
+    }
+    pub fn memtable(&self) -> &Memtable {
+        &self.memtable
+    }
+    pub fn frozen(&self) -> Option<Rc<Memtable>> {
+        self.frozen.clone()
+    }
+    /// The layers in memory, the newest first.
+    pub fn memtables(&self) -> impl Iterator<Item = &Memtable> {
+        std::iter::once(&self.memtable).chain(self.frozen.as_deref())
+    }
+    pub fn cache(&self) -> &Cache {
+        &self.cache
+    }
+    pub fn cache_mut(&mut self) -> &mut Cache {
+        &mut self.cache
+    }
+
+    /// What `decode` makes of the value of `subject`, if it has one.
+    pub fn get<T>(
+        &self,
+        subject: &[u8],
+        lent: &Lent,
+        decode: impl FnOnce(&[u8]) -> Result<T, MalformedEntry>,
+    ) -> Result<Option<T>, Lack> {
+        assert!(is_sought(subject), "filters know nothing of table {}", subject[0]);
+        if let Some(row) = self.memtables().find_map(|memtable| memtable.get(subject)) {
+            return Ok(row.value.map(decode).transpose()?);
+        }
+        let hash = filter::hash(self.salt, subject);
+        for piece in self.runs.iter().rev().filter_map(|run| run.piece_of(subject)) {
+            if piece.may_have(hash, lent)?
+                && let Some(row) = piece.seek(subject, lent)?.row()
+                && row.subject == subject
+            {
+                return Ok(row.value.map(decode).transpose()?);
+            }
+        }
+        Ok(None)
+    }
+
+    /// `subject` has this value from now on, or none. The caller knows whether it `had` one.
+    pub fn set(&mut self, subject: Subject, had: bool, value: Option<&[u8]>) {
+        if had || value.is_some() {
+            self.memtable.set(subject, had, value);
+        }
+    }
+
+    /// Sets aside what has changed, to be written as a run.
+    pub fn freeze(&mut self) -> Rc<Memtable> {
+        assert!(self.frozen.is_none(), "what was frozen before is written first");
+        Rc::clone(self.frozen.insert(Rc::new(std::mem::take(&mut self.memtable))))
+    }
+
+    /// A piece was written. Its pages are at hand, so nobody has to read them.
+    pub fn place(&mut self, built: Built, at: BlockIndex) -> Rc<Piece> {
+        let (piece, pages) = built.placed(at);
+        self.cache.offer(&piece, &pages);
+        piece
+    }
+
+    /// What was frozen stands in `pieces` now.
+    pub fn thaw(&mut self, pieces: Vec<Rc<Piece>>) {
+        self.frozen.take().expect("it was frozen");
+        if !pieces.is_empty() {
+            self.runs.push(Run::of(pieces));
+        }
+    }
+
+    /// The run that is to be merged into next, if any is: see [`Runs::next_merge`].
+    pub fn next_merge(&mut self) -> Option<usize> {
+        self.runs.next_merge()
+    }
+
+    /// A step of the merge into run `number` has made `piece` of everything before `rest`.
+    pub fn note_merged(&mut self, number: usize, piece: Option<Rc<Piece>>, rest: Option<Subject>) {
+        for passed in self.runs.note_merged(number, piece, rest) {
+            self.retire(&passed);
+        }
+    }
+
+    /// No run has this piece any more.
+    pub fn retire(&mut self, piece: &Piece) {
+        self.cache.forget(piece);
+        self.retired.push(piece.extent());
+    }
+
+    /// A copy of `piece` stands at `copy`, and takes its place if that is still wanted.
+    pub fn note_copied(&mut self, piece: &Piece, copy: Extent) {
+        self.retired.push(if piece.is_retired() { copy } else { piece.move_to(copy) });
+    }
+
+    pub fn retired(&self) -> &[Extent] {
+        &self.retired
+    }
+    /// A manifest is durable that was made when `count` pieces were retired: their room may be given up.
+    pub fn take_retired(&mut self, count: usize) -> Vec<Extent> {
+        self.retired.drain(..count).collect()
+    }
+
+    /// Forgets `count` rows and pages. Says whether there are more. What is left is no tree.
+    pub fn forget(&mut self, count: usize) -> bool {
+        self.memtable.forget(count) | self.cache.shrink_to(0, count)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,159 @@
+//! The pages that are in memory. Each hangs at its piece; the cache goes round them, and lets go of those that nobody
+//! asked for since it came by last. Leaves go first: a guide or a filter saves more reads in the same room.
+//!
+//! Whoever has read a page keeps it until it has its answer ([`Lent`]): so it gets on however small the cache is.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::{Rc, Weak};
+
+use super::page::Page;
+use super::piece::{Pages, Piece};
+
+/// Memory of a page beside its body.
+const PAGE_BYTES: u64 = 192;
+/// Leaves keep this part of the cache, whatever guides and filters there are.
+const FOR_LEAVES: u64 = 8;
+
+fn weight(page: &Page) -> u64 {
+    page.body().len() as u64 + PAGE_BYTES
+}
+
+/// The pages of one piece that are in memory.
+#[derive(Default, Debug)]
+pub(super) struct Cached {
+    pages: BTreeMap<u32, Rc<Page>>,
+    pub(super) is_retired: bool,
+}
+
+impl Cached {
+    pub(super) fn get(&self, block: u32) -> Option<Rc<Page>> {
+        let page = self.pages.get(&block)?;
+        page.used.set(true);
+        Some(Rc::clone(page))
+    }
+}
+
+#[derive(Default)]
+pub struct Cache {
+    limit: u64,
+    leaves: Round,
+    /// Guides, filters, and the leaves of pieces that have neither.
+    others: Round,
+}
+
+#[derive(Default)]
+struct Round {
+    /// Pages of retired pieces stay in it until it is their turn.
+    order: VecDeque<(Weak<Piece>, u32)>,
+    pages: usize,
+    bytes: u64,
+}
+
+impl Cache {
+    pub fn bytes(&self) -> u64 {
+        self.leaves.bytes + self.others.bytes
+    }
+
+    /// Whether a good deal more fits without anything being let go.
+    pub fn has_room(&self) -> bool {
+        self.bytes() < self.limit - self.limit / FOR_LEAVES
+    }
+
+    /// Takes in pages that somebody wanted.
+    pub fn keep(&mut self, piece: &Rc<Piece>, pages: &Pages) {
+        pages.iter().for_each(|(block, page)| self.add(piece, *block, page));
+        self.shrink_to(self.limit, 4 * pages.len());
+    }
+
+    /// Takes in pages that happen to be at hand; leaves only where there is room.
+    pub fn offer(&mut self, piece: &Rc<Piece>, pages: &Pages) {
+        for (block, page) in pages {
+            if !goes_first(piece, *block) || self.has_room() {
+                self.add(piece, *block, page);
+            }
+        }
+        self.shrink_to(self.limit, 4 * pages.len());
+    }
+
+    fn add(&mut self, piece: &Rc<Piece>, block: u32, page: &Rc<Page>) {
+        let mut cached = piece.cached.borrow_mut();
+        if cached.is_retired || cached.pages.insert(block, Rc::clone(page)).is_some() {
+            return;
+        }
+        drop(cached);
+        let round = self.round_of(piece, block);
+        round.order.push_back((Rc::downgrade(piece), block));
+        round.pages += 1;
+        round.bytes += weight(page);
+        if round.order.len() > 2 * round.pages {
+            (0..4).for_each(|_| round.look_at_next(|_| true));
+        }
+    }
+
+    /// Lets go of all pages of `piece`, and takes none again.
+    pub fn forget(&mut self, piece: &Piece) {
+        let cached = piece.cached.replace(Cached { is_retired: true, ..Cached::default() });
+        for (block, page) in cached.pages {
+            self.round_of(piece, block).count_out(&page);
+        }
+    }
+
+    /// It may take `limit` from now on. Looks at `count` pages at most; says whether it still takes more.
+    pub fn shrink_to(&mut self, limit: u64, count: usize) -> bool {
+        self.limit = limit;
+        for _ in 0..count {
+            if self.bytes() <= limit {
+                return false;
+            }
+            let has_leaves = self.leaves.bytes > limit / FOR_LEAVES;
+            let round = if has_leaves { &mut self.leaves } else { &mut self.others };
+            round.look_at_next(|page| page.used.take());
+        }
+        self.bytes() > limit
+    }
+
+    fn round_of(&mut self, piece: &Piece, block: u32) -> &mut Round {
+        if goes_first(piece, block) { &mut self.leaves } else { &mut self.others }
+    }
+}
+
+fn goes_first(piece: &Piece, block: u32) -> bool {
+    piece.has_guide() && piece.is_leaf(block)
+}
+
+impl Round {
+    fn look_at_next(&mut self, stays: impl FnOnce(&Page) -> bool) {
+        let Some((weak, block)) = self.order.pop_front() else { return };
+        let Some(piece) = weak.upgrade() else { return };
+        let pages = &mut piece.cached.borrow_mut().pages;
+        if pages.get(&block).is_some_and(|page| stays(page)) {
+            self.order.push_back((weak, block));
+        } else if let Some(page) = pages.remove(&block) {
+            self.count_out(&page);
+        }
+    }
+
+    fn count_out(&mut self, page: &Page) {
+        self.pages -= 1;
+        self.bytes -= weight(page);
+    }
+}
+
+/// Pages that were read for one question.
+#[derive(Default)]
+pub struct Lent(BTreeMap<(u64, u32), Rc<Page>>);
+
+impl Lent {
+    pub fn add(&mut self, piece: &Piece, pages: Pages) {
+        self.0.extend(pages.into_iter().map(|(block, page)| ((piece.id, block), page)));
+    }
+    pub fn get(&self, piece: &Piece, block: u32) -> Option<Rc<Page>> {
+        self.0.get(&(piece.id, block)).cloned()
+    }
+    pub(super) fn give_back(&mut self, piece: &Piece, block: u32) {
+        self.0.remove(&(piece.id, block));
+    }
+    pub(super) fn pages(&self) -> usize {
+        self.0.len()
+    }
+}

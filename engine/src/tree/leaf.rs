@@ -1,0 +1,156 @@
+//! Rows in a page, in order. Of its subject and of its value each row leaves out what the one before begins with, too.
+//! Every sixteenth leaves out nothing, and the end of the page says where these stand: a search halves them.
+
+use std::rc::Rc;
+
+use super::page::Page;
+use super::{Row, Table};
+use crate::format::{Fields, MalformedEntry, put_counted, put_number};
+use crate::record::{read_u32, read_u64};
+
+/// From one row that is whole to the next.
+const ROWS_APART: usize = 16;
+/// Most subjects and values are shorter.
+const ROW_BYTES: usize = 256;
+const SHADOWS: usize = 1;
+const GONE: usize = 2;
+const FLAG_BITS: u32 = 2;
+const WRONG: MalformedEntry = MalformedEntry("row");
+
+/// A page of rows in the making.
+#[derive(Default)]
+pub struct Writer {
+    body: Vec<u8>,
+    /// Where the rows stand that are whole.
+    wholes: Vec<u32>,
+    rows: usize,
+    subject: Vec<u8>,
+    value: Vec<u8>,
+}
+
+impl Writer {
+    /// Adds a row, unless the page would get longer than `bytes_max` by that. Says whether it did.
+    pub fn push(&mut self, row: Row<'_>, bytes_max: usize) -> bool {
+        let value = row.value.unwrap_or_default();
+        let of_subject = shared(&self.subject, row.subject);
+        assert!(self.subject.get(of_subject) < row.subject.get(of_subject), "rows come in order");
+        let is_whole = self.rows.is_multiple_of(ROWS_APART);
+        let (of_subject, of_value) =
+            if is_whole { (0, 0) } else { (of_subject, shared(&self.value, value)) };
+        let flags = usize::from(row.shadows) * SHADOWS + usize::from(row.value.is_none()) * GONE;
+        let start = self.body.len();
+        put_number(&mut self.body, of_subject as u64);
+        put_counted(&mut self.body, &row.subject[of_subject..]);
+        put_number(&mut self.body, (of_value << FLAG_BITS | flags) as u64);
+        put_counted(&mut self.body, &value[of_value..]);
+        if self.bytes() + 4 * usize::from(is_whole) > bytes_max {
+            self.body.truncate(start);
+            return false;
+        }
+        self.wholes.extend(is_whole.then_some(start as u32));
+        self.rows += 1;
+        row.subject.clone_into(&mut self.subject);
+        value.clone_into(&mut self.value);
+        true
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows == 0
+    }
+    /// Of the body, were it ended now.
+    pub fn bytes(&self) -> usize {
+        self.body.len() + 4 * self.wholes.len() + 4
+    }
+    /// The subject that came last, in this page or the one before.
+    pub fn last(&self) -> &[u8] {
+        &self.subject
+    }
+
+    /// Ends the page, and begins the next.
+    pub fn end(&mut self) -> Page {
+        let count = self.wholes.len() as u32;
+        self.body.extend(self.wholes.drain(..).chain([count]).flat_map(u32::to_le_bytes));
+        let page = Page::of(&self.body);
+        self.body.clear();
+        self.rows = 0;
+        page
+    }
+}
+
+/// Bytes with which both begin.
+fn shared(one: &[u8], other: &[u8]) -> usize {
+    let words = one.chunks_exact(8).zip(other.chunks_exact(8));
+    let same = 8 * words.take_while(|(one, other)| read_u64(one, 0) == read_u64(other, 0)).count();
+    same + one[same..].iter().zip(&other[same..]).take_while(|(one, other)| one == other).count()
+}
+
+/// A place among the rows of a page.
+pub struct Cursor {
+    page: Rc<Page>,
+    /// Where the next row stands, and where the last one ends.
+    next: usize,
+    end: usize,
+    /// Empty behind the last row.
+    subject: Vec<u8>,
+    value: Vec<u8>,
+    flags: usize,
+}
+
+impl Cursor {
+    /// At the first row that is not before `subject`.
+    pub fn seek(page: Rc<Page>, subject: &[u8]) -> Result<Self, MalformedEntry> {
+        let body = page.body();
+        let count_at = body.len().checked_sub(4).ok_or(WRONG)?;
+        let end = count_at.checked_sub(4 * read_u32(body, count_at) as usize).ok_or(WRONG)?;
+        let (mut wholes, _) = body[end..count_at].as_chunks::<4>();
+        let mut next = 0;
+        while !wholes.is_empty() {
+            let middle = wholes.len() / 2;
+            let at = u32::from_le_bytes(wholes[middle]) as usize;
+            // A whole row begins with a zero.
+            if Fields::of(body.get(at + 1..end).ok_or(WRONG)?).counted()? <= subject {
+                (next, wholes) = (at, &wholes[middle + 1..]);
+            } else {
+                wholes = &wholes[..middle];
+            }
+        }
+        let room = || Vec::with_capacity(ROW_BYTES);
+        let mut cursor = Self { page, next, end, subject: room(), value: room(), flags: 0 };
+        cursor.pass()?;
+        while !cursor.subject.is_empty() && cursor.subject[..] < *subject {
+            cursor.pass()?;
+        }
+        Ok(cursor)
+    }
+
+    #[inline]
+    pub fn row(&self) -> Option<Row<'_>> {
+        (!self.subject.is_empty()).then(|| Row {
+            subject: &self.subject,
+            value: (self.flags & GONE == 0).then_some(&self.value),
+            shadows: self.flags & SHADOWS != 0,
+        })
+    }
+
+    /// Goes on to the next row.
+    pub fn pass(&mut self) -> Result<(), MalformedEntry> {
+        if self.next == self.end {
+            self.subject.clear();
+            return Ok(());
+        }
+        let mut fields = Fields::of(&self.page.body()[self.next..self.end]);
+        let (of_subject, subject): (usize, _) = (fields.number()?, fields.counted()?);
+        let (flags, value): (usize, _) = (fields.number()?, fields.counted()?);
+        let of_value = flags >> FLAG_BITS;
+        if of_subject > self.subject.len() || of_value > self.value.len() {
+            return Err(WRONG);
+        }
+        self.subject.truncate(of_subject);
+        self.subject.extend_from_slice(subject);
+        self.value.truncate(of_value);
+        self.value.extend_from_slice(value);
+        (self.flags, self.next) = (flags, self.end - fields.rest().len());
+        let table = self.subject.first().filter(|table| usize::from(**table) < Table::ALL.len());
+        table.map(drop).ok_or(WRONG)
+    }
+}

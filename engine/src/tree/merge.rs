@@ -1,0 +1,33 @@
+//! One step of a merge: the next piece of a run, out of the runs that are merged into it.
+
+use super::Row;
+use super::piece::{Builder, Built};
+use super::scan::Step;
+
+/// Rows that a step looks at. Where most of them are gone it ends before its piece is full, so that others get on.
+const ROWS_MAX: usize = 1 << 18;
+
+pub struct Merging {
+    builder: Builder,
+    rows: usize,
+}
+
+impl Merging {
+    pub fn new(builder: Builder) -> Self {
+        Self { builder, rows: 0 }
+    }
+
+    /// Takes what counts of a subject.
+    pub fn visit(&mut self, row: Row<'_>) -> Step {
+        self.rows += 1;
+        let says_nothing = row.value.is_none() && !row.shadows;
+        match self.rows <= ROWS_MAX && (says_nothing || self.builder.push(row)) {
+            true => Step::Next,
+            false => Step::Stop,
+        }
+    }
+
+    pub fn end(self) -> Option<Built> {
+        self.builder.end()
+    }
+}

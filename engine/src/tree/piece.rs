@@ -1,0 +1,350 @@
+//! A piece of a run: some MiB of rows in one extent. First its leaves; then the guide, which has the last subject of
+//! each leaf and where that stands; then the filter. A piece of one leaf has nothing else.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::rc::Rc;
+
+use super::cache::{Cached, Lent};
+use super::filter::{self, Probe};
+use super::page::{self, Page};
+use super::{Lack, Row, Subject, is_sought, leaf};
+use crate::buffer::Buffer;
+use crate::format::{Extent, Fields, MalformedEntry, put_counted, put_number};
+use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
+
+/// Blocks that are read at once by whoever goes through rows, and written at once.
+pub const BLOCKS_AT_ONCE: u32 = 32;
+/// A leaf takes another block rather than leave more than this part of itself empty.
+const WASTE: usize = 8;
+const WRONG: MalformedEntry = MalformedEntry("piece");
+
+/// Pages, with the blocks of their piece at which they begin.
+pub type Pages = Vec<(u32, Rc<Page>)>;
+
+#[derive(Default, Debug)]
+pub struct Piece {
+    /// Drawn at random.
+    pub(super) id: u64,
+    start: Cell<BlockIndex>,
+    /// Blocks from its start on: where the leaves end, the guide, and the filter.
+    leaves_end: u32,
+    guide_end: u32,
+    end: u32,
+    pub(super) rows: u64,
+    pub(super) shadowing: u64,
+    /// A bit for each table of which it has rows.
+    pub(super) tables: u16,
+    pub(super) last: Subject,
+    pub(super) cached: RefCell<Cached>,
+}
+
+/// A page that has to be read.
+#[derive(Clone, Debug)]
+pub struct Missing {
+    pub piece: Rc<Piece>,
+    pub blocks: Range<u32>,
+    /// Whether those behind it will be wanted, too.
+    pub goes_on: bool,
+    /// Nothing behind this subject depends on it.
+    pub last: Subject,
+}
+
+impl Missing {
+    pub fn is_leaf(&self) -> bool {
+        self.piece.is_leaf(self.blocks.start)
+    }
+
+    /// Its blocks, and some of the same kind behind them.
+    pub fn with_following(&self) -> Range<u32> {
+        let Range { start, end } = self.blocks;
+        let last = if self.is_leaf() { self.piece.leaves_end } else { self.piece.end };
+        start..last.min(start + BLOCKS_AT_ONCE).max(end)
+    }
+}
+
+impl Piece {
+    pub fn extent(&self) -> Extent {
+        Extent { start: self.start.get(), length: BlockCount(self.end.into()) }
+    }
+    pub fn is_retired(&self) -> bool {
+        self.cached.borrow().is_retired
+    }
+    /// Says where it stood.
+    pub(super) fn move_to(&self, copy: Extent) -> Extent {
+        assert_eq!(copy.length, self.extent().length, "a piece is copied whole");
+        Extent { start: self.start.replace(copy.start), ..copy }
+    }
+    pub(super) fn is_leaf(&self, block: u32) -> bool {
+        block < self.leaves_end
+    }
+    pub(super) fn has_guide(&self) -> bool {
+        self.leaves_end < self.guide_end
+    }
+
+    /// The pages in `bytes`, which were read from `block` on, up to the first that is not whole.
+    pub fn decode_pages(&self, salt: u64, mut block: u32, mut bytes: &[u8]) -> Pages {
+        let mut pages = Pages::new();
+        while let Some(page) = Page::decode(bytes, page::binding(salt, self.id, block)) {
+            let blocks = page.blocks();
+            pages.push((block, Rc::new(page)));
+            block += blocks;
+            bytes = &bytes[blocks as usize * BLOCK_BYTES..];
+        }
+        pages
+    }
+
+    /// Some of its pages that follow each other, as they are written.
+    pub fn encode_pages(&self, salt: u64, pages: &[(u32, Rc<Page>)]) -> Buffer {
+        let blocks = pages.iter().map(|(_, page)| u64::from(page.blocks())).sum();
+        let mut buffer = Buffer::unwritten(BlockCount(blocks));
+        for (block, page) in pages {
+            let room = &mut buffer[(block - pages[0].0) as usize * BLOCK_BYTES..];
+            let room = &mut room[..page.blocks() as usize * BLOCK_BYTES];
+            page.encode(room, page::binding(salt, self.id, *block));
+        }
+        buffer
+    }
+
+    /// The page that is wanted, if it is in memory.
+    pub fn page(self: &Rc<Self>, wanted: &Missing, lent: &Lent) -> Result<Rc<Page>, Lack> {
+        self.page_at(wanted.blocks.clone(), &wanted.last, wanted.goes_on, lent)
+    }
+
+    fn page_at(
+        self: &Rc<Self>,
+        blocks: Range<u32>,
+        last: &[u8],
+        goes_on: bool,
+        lent: &Lent,
+    ) -> Result<Rc<Page>, Lack> {
+        let cached = self.cached.borrow().get(blocks.start);
+        cached.or_else(|| lent.get(self, blocks.start)).ok_or_else(|| {
+            Lack::Page(Missing { piece: Rc::clone(self), blocks, goes_on, last: last.into() })
+        })
+    }
+
+    /// All of its pages, in order, as they are asked for.
+    pub fn all_pages(self: &Rc<Self>, lent: &Lent) -> Result<Vec<Missing>, Lack> {
+        let page = |blocks, last: &[u8]| Missing {
+            piece: Rc::clone(self),
+            blocks,
+            goes_on: true,
+            last: last.into(),
+        };
+        let Some(mut guide) = self.guide(&[], lent)? else {
+            return Ok(vec![page(0..self.end, &self.last)]);
+        };
+        let mut all = Vec::new();
+        while let Some(row) = guide.row() {
+            all.push(page(self.leaf_in(row)?, row.subject));
+            guide.pass()?;
+        }
+        all.push(page(self.leaves_end..self.guide_end, &self.last));
+        all.extend((self.guide_end..self.end).map(|block| page(block..block + 1, &self.last)));
+        Ok(all)
+    }
+
+    /// Whether it may have the subject with this hash.
+    pub(super) fn may_have(self: &Rc<Self>, hash: u64, lent: &Lent) -> Result<bool, Lack> {
+        if self.guide_end == self.end {
+            return Ok(true);
+        }
+        let probe = Probe::new(hash, self.end - self.guide_end);
+        let block = self.guide_end + probe.page;
+        Ok(probe.passes(&*self.page_at(block..block + 1, &self.last, false, lent)?))
+    }
+
+    /// At the first row that is not before `subject`, which is not behind the last one.
+    pub(super) fn seek(self: &Rc<Self>, subject: &[u8], lent: &Lent) -> Result<Cursor, Lack> {
+        let guide = self.guide(subject, lent)?;
+        let (blocks, last) = match &guide {
+            Some(guide) => {
+                let row = guide.row().ok_or(WRONG)?;
+                (self.leaf_in(row)?, row.subject)
+            }
+            None => (0..self.leaves_end, &self.last[..]),
+        };
+        let block = blocks.start;
+        let leaf = leaf::Cursor::seek(self.page_at(blocks, last, false, lent)?, subject)?;
+        leaf.row().ok_or(WRONG)?;
+        Ok(Cursor { piece: Rc::clone(self), guide, leaf, block })
+    }
+
+    fn guide(self: &Rc<Self>, subject: &[u8], lent: &Lent) -> Result<Option<leaf::Cursor>, Lack> {
+        if !self.has_guide() {
+            return Ok(None);
+        }
+        let page = self.page_at(self.leaves_end..self.guide_end, &self.last, false, lent)?;
+        Ok(Some(leaf::Cursor::seek(page, subject)?))
+    }
+
+    /// The blocks that a row of the guide names.
+    fn leaf_in(&self, row: Row<'_>) -> Result<Range<u32>, MalformedEntry> {
+        let mut fields = Fields::of(row.value.ok_or(WRONG)?);
+        let (length, start): (u32, u32) = (fields.number()?, fields.number()?);
+        let end = start.checked_add(length).filter(|end| length > 0 && *end <= self.leaves_end);
+        Ok(start..end.ok_or(WRONG)?)
+    }
+
+    /// As a manifest has it.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.id.to_le_bytes());
+        put_number(out, self.start.get().0);
+        for block in [self.leaves_end, self.guide_end, self.end] {
+            put_number(out, block.into());
+        }
+        for number in [self.rows, self.shadowing, self.tables.into()] {
+            put_number(out, number);
+        }
+        put_counted(out, &self.last);
+    }
+
+    pub(super) fn decode(fields: &mut Fields<'_>) -> Result<Self, MalformedEntry> {
+        let piece = Self {
+            id: fields.u64()?,
+            start: Cell::new(fields.block()?),
+            leaves_end: fields.number()?,
+            guide_end: fields.number()?,
+            end: fields.number()?,
+            rows: fields.number::<u32>()?.into(),
+            shadowing: fields.number::<u32>()?.into(),
+            tables: fields.number()?,
+            last: fields.counted()?.into(),
+            cached: RefCell::default(),
+        };
+        let ends = [1, piece.leaves_end, piece.guide_end, piece.end, u16::MAX.into()];
+        ends.is_sorted().then_some(piece).ok_or(WRONG)
+    }
+}
+
+/// A place among the rows of a piece.
+pub(super) struct Cursor {
+    piece: Rc<Piece>,
+    guide: Option<leaf::Cursor>,
+    leaf: leaf::Cursor,
+    /// Of that leaf.
+    block: u32,
+}
+
+impl Cursor {
+    #[inline]
+    pub(super) fn row(&self) -> Option<Row<'_>> {
+        self.leaf.row()
+    }
+
+    /// Goes on to the next row. After a failure it is of no use.
+    pub(super) fn pass(&mut self, lent: &mut Lent) -> Result<(), Lack> {
+        self.leaf.pass()?;
+        let (None, Some(guide)) = (self.leaf.row(), &mut self.guide) else { return Ok(()) };
+        lent.give_back(&self.piece, self.block);
+        guide.pass()?;
+        if let Some(row) = guide.row() {
+            let blocks = self.piece.leaf_in(row)?;
+            self.block = blocks.start;
+            let page = self.piece.page_at(blocks, row.subject, true, lent)?;
+            self.leaf = leaf::Cursor::seek(page, &[])?;
+        }
+        Ok(())
+    }
+}
+
+/// How long leaves and pieces get.
+#[derive(Clone, Copy, Debug)]
+pub struct Shape {
+    pub leaf_bytes: usize,
+    pub piece_blocks: u32,
+}
+
+/// A piece in the making.
+pub struct Builder {
+    piece: Piece,
+    pages: Pages,
+    salt: u64,
+    shape: Shape,
+    leaf: leaf::Writer,
+    guide: leaf::Writer,
+    hashes: Vec<u64>,
+}
+
+/// A piece that stands nowhere yet.
+pub struct Built {
+    pub piece: Piece,
+    pub pages: Pages,
+}
+
+impl Built {
+    pub(super) fn placed(self, at: BlockIndex) -> (Rc<Piece>, Pages) {
+        self.piece.start.set(at);
+        (Rc::new(self.piece), self.pages)
+    }
+}
+
+impl Builder {
+    pub fn new(id: u64, salt: u64, shape: Shape) -> Self {
+        let (piece, pages, hashes) = (Piece { id, ..Piece::default() }, Pages::new(), Vec::new());
+        let (leaf, guide) = Default::default();
+        Self { piece, pages, salt, shape, leaf, guide, hashes }
+    }
+
+    /// Adds the next row, unless the piece is full. Says whether it did.
+    pub fn push(&mut self, row: Row<'_>) -> bool {
+        if !self.leaf.push(row, self.leaf_bytes_max()) {
+            self.end_leaf();
+            let others = page::blocks_of(self.guide.bytes()) + filter::pages_for(self.hashes.len());
+            if self.piece.end + others >= self.shape.piece_blocks {
+                return false;
+            }
+            self.leaf.push(row, usize::MAX);
+        }
+        if is_sought(row.subject) {
+            self.hashes.push(filter::hash(self.salt, row.subject));
+        }
+        self.piece.rows += 1;
+        self.piece.shadowing += u64::from(row.shadows);
+        self.piece.tables |= 1 << row.subject[0];
+        true
+    }
+
+    fn leaf_bytes_max(&self) -> usize {
+        let bytes = self.leaf.bytes();
+        let room = page::room_behind(bytes);
+        match () {
+            () if self.leaf.is_empty() => usize::MAX,
+            () if self.shape.leaf_bytes < page::BODY_BYTES => self.shape.leaf_bytes,
+            () if room * WASTE > bytes + room => usize::MAX,
+            () => bytes + room,
+        }
+    }
+
+    fn end_leaf(&mut self) {
+        let (page, mut place) = (self.leaf.end(), Vec::new());
+        put_number(&mut place, page.blocks().into());
+        put_number(&mut place, self.piece.end.into());
+        let row = Row { subject: self.leaf.last(), value: Some(&place), shadows: false };
+        self.guide.push(row, usize::MAX);
+        self.add(page);
+    }
+
+    fn add(&mut self, page: Page) {
+        let block = self.piece.end;
+        self.piece.end += page.blocks();
+        self.pages.push((block, Rc::new(page)));
+    }
+
+    /// The piece, if it has any rows.
+    pub fn end(mut self) -> Option<Built> {
+        if !self.leaf.is_empty() {
+            self.end_leaf();
+        }
+        self.piece.last = self.leaf.last().into();
+        (self.piece.leaves_end, self.piece.guide_end) = (self.piece.end, self.piece.end);
+        if self.pages.len() > 1 {
+            let guide = self.guide.end();
+            self.add(guide);
+            self.piece.guide_end = self.piece.end;
+            filter::build(&self.hashes).for_each(|page| self.add(page));
+        }
+        (!self.pages.is_empty()).then_some(Built { piece: self.piece, pages: self.pages })
+    }
+}

@@ -1,0 +1,189 @@
+//! The runs of a tree, and which of them are merged.
+//!
+//! A merge is a run that grows, and that stands before those that it is made of: these count only from where it ends.
+//! So the tree is whole after each step, a manifest may be written between any two, a restart goes on from there, and
+//! a merge of any size needs no more room than a few pieces. Runs that come later are merged in between, and first.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::rc::Rc;
+
+use super::Subject;
+use super::piece::Piece;
+use crate::format::{Fields, MalformedEntry, put_counted, put_number};
+use crate::units::BlockCount;
+
+/// Runs of about the same length that are merged into one: a row is written anew each time the tree grows by this.
+const MERGED_AT_ONCE: u64 = 4;
+/// All runs are merged when one row of so many makes garbage of another.
+const GARBAGE: u64 = 5;
+
+/// Rows in order, each subject once.
+#[derive(Default, Debug)]
+pub struct Run {
+    pub(super) pieces: VecDeque<Rc<Piece>>,
+    /// Rows before this do not count: they were merged.
+    pub(super) from: Subject,
+    /// How many of the runs behind it are being merged into it.
+    sources: usize,
+    /// As [`Piece::tables`], of all that it ever had.
+    tables: u16,
+    blocks: u64,
+    rows: u64,
+    shadowing: u64,
+}
+
+impl Run {
+    pub(super) fn of(pieces: impl IntoIterator<Item = Rc<Piece>>) -> Self {
+        let mut run = Self::default();
+        pieces.into_iter().for_each(|piece| run.push(piece));
+        run
+    }
+
+    fn push(&mut self, piece: Rc<Piece>) {
+        self.tables |= piece.tables;
+        self.blocks += piece.extent().length.0;
+        self.rows += piece.rows;
+        self.shadowing += piece.shadowing;
+        self.pieces.push_back(piece);
+    }
+
+    /// Gives out the first piece, if nothing of it counts.
+    fn pop_passed(&mut self) -> Option<Rc<Piece>> {
+        let piece = self.pieces.pop_front_if(|piece| piece.last < self.from)?;
+        self.blocks -= piece.extent().length.0;
+        self.rows -= piece.rows;
+        self.shadowing -= piece.shadowing;
+        Some(piece)
+    }
+
+    /// The number of the first piece that does not end before `subject`.
+    pub(super) fn reaching(&self, subject: &[u8]) -> usize {
+        self.pieces.partition_point(|piece| piece.last[..] < *subject)
+    }
+
+    /// The piece in which `subject` stands, if it stands in this run.
+    pub(super) fn piece_of(&self, subject: &[u8]) -> Option<&Rc<Piece>> {
+        let table = 1 << subject[0];
+        if self.tables & table == 0 || *subject < self.from[..] {
+            return None;
+        }
+        self.pieces.get(self.reaching(subject)).filter(|piece| piece.tables & table != 0)
+    }
+}
+
+/// The oldest first.
+#[derive(Default, Debug)]
+pub struct Runs(Vec<Run>);
+
+impl Runs {
+    pub(super) fn iter(&self) -> std::slice::Iter<'_, Run> {
+        self.0.iter()
+    }
+    pub(super) fn push(&mut self, run: Run) {
+        self.0.push(run);
+    }
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+    pub fn pieces(&self) -> impl Iterator<Item = &Rc<Piece>> {
+        self.0.iter().flat_map(|run| &run.pieces)
+    }
+    pub fn piece_count(&self) -> usize {
+        self.0.iter().map(|run| run.pieces.len()).sum()
+    }
+    pub fn blocks(&self) -> BlockCount {
+        BlockCount(self.0.iter().map(|run| run.blocks).sum())
+    }
+    /// Of run `number`, and those that are merged into it.
+    pub fn blocks_of_merge(&self, number: usize) -> BlockCount {
+        BlockCount(self.0[number..self.sources(number).end].iter().map(|run| run.blocks).sum())
+    }
+
+    /// The runs that are merged into run `number`.
+    pub(super) fn sources_of(&self, number: usize) -> &[Run] {
+        &self.0[self.sources(number)]
+    }
+    fn sources(&self, number: usize) -> Range<usize> {
+        number + 1..number + 1 + self.0[number].sources
+    }
+
+    /// Begins a merge if one is due, and says which is to make a step: the one that began last.
+    pub(super) fn next_merge(&mut self) -> Option<usize> {
+        let last = self.0.iter().rposition(|run| run.sources > 0);
+        let Some(first) = self.due(last.map_or(0, |last| self.sources(last).end)) else {
+            return last;
+        };
+        self.0.insert(first, Run { sources: self.0.len() - first, ..Run::default() });
+        Some(first)
+    }
+
+    /// The first of the runs from `free` on that is worth merging with all behind it.
+    fn due(&self, free: usize) -> Option<usize> {
+        let sum = |first: usize, of: fn(&Run) -> u64| self.0[first..].iter().map(of).sum::<u64>();
+        let is_littered = sum(0, |run| run.shadowing) * GARBAGE >= sum(0, |run| run.rows);
+        if free == 0 && self.0.len() > 1 && is_littered {
+            return Some(0);
+        }
+        let last = self.0.len().checked_sub(MERGED_AT_ONCE as usize)?;
+        // Less a half, for runs are never quite alike.
+        let is_outgrown = |first: &usize| {
+            self.0[*first].blocks * (2 * MERGED_AT_ONCE - 1) <= 2 * sum(*first, |run| run.blocks)
+        };
+        (free..=last).find(is_outgrown)
+    }
+
+    /// See [`super::Tree::note_merged`]. Gives out the pieces that are done with.
+    pub(super) fn note_merged(
+        &mut self,
+        number: usize,
+        piece: Option<Rc<Piece>>,
+        rest: Option<Subject>,
+    ) -> Vec<Rc<Piece>> {
+        let (sources, merged) = (self.sources(number), &mut self.0[number]);
+        assert!(!sources.is_empty(), "run {number} is being merged into");
+        piece.into_iter().for_each(|piece| merged.push(piece));
+        let Some(rest) = rest else {
+            merged.sources = 0;
+            let first = if merged.pieces.is_empty() { number } else { sources.start };
+            return self.0.drain(first..sources.end).flat_map(|run| run.pieces).collect();
+        };
+        let mut passed = Vec::new();
+        for run in &mut self.0[sources] {
+            assert!(run.from < rest, "a merge goes forwards");
+            run.from = rest.clone();
+            passed.extend(std::iter::from_fn(|| run.pop_passed()));
+        }
+        passed
+    }
+
+    /// As a manifest has them.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for run in &self.0 {
+            put_number(&mut out, run.sources as u64);
+            put_counted(&mut out, &run.from);
+            put_number(&mut out, run.pieces.len() as u64);
+            run.pieces.iter().for_each(|piece| piece.encode(&mut out));
+        }
+        out
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, MalformedEntry> {
+        let (mut fields, mut runs, mut owed) = (Fields::of(bytes), Vec::new(), 0);
+        while !fields.is_empty() {
+            let (sources, from): (usize, _) = (fields.number()?, fields.counted()?.into());
+            let mut run = Run { sources, from, ..Run::default() };
+            for _ in 0..fields.number::<u32>()? {
+                run.push(Rc::new(Piece::decode(&mut fields)?));
+            }
+            let is_in_order = run.pieces.iter().is_sorted_by(|one, next| one.last < next.last);
+            if !is_in_order || (owed > 0 && sources > 0) {
+                return Err(MalformedEntry("run"));
+            }
+            owed = if owed > 0 { owed - 1 } else { sources };
+            runs.push(run);
+        }
+        (owed == 0).then_some(Self(runs)).ok_or(MalformedEntry("sources of a merge"))
+    }
+}

@@ -1,0 +1,274 @@
+//! Going through the rows of all layers as one, in order, some at a time. Between two goes a scan keeps nothing but
+//! its place and the pages that were read for it: the tree may change in any way meanwhile.
+
+use smallvec::SmallVec;
+
+use super::cache::Lent;
+use super::memtable::{self, Memtable};
+use super::piece::{self, BLOCKS_AT_ONCE, Missing};
+use super::run::Run;
+use super::{Lack, Row, Subject, Table, Tree};
+use crate::format::MalformedEntry;
+
+/// Rows of one go: some hundred microseconds.
+pub const ROWS_AT_ONCE: usize = 512;
+/// Rows that could be passed in the time of a seek.
+const ROWS_OF_SEEK: usize = 8;
+
+/// What whoever is shown a row wants next.
+pub enum Step {
+    Next,
+    /// The first row that is not before this name.
+    Seek(Subject),
+    /// Nothing; the scan stays before the row.
+    Stop,
+}
+
+pub type Visit<'a> = dyn FnMut(Row<'_>) -> Result<Step, MalformedEntry> + 'a;
+
+enum Over {
+    /// By their names. No name has a value in two of them.
+    Tables(SmallVec<[Table; 2]>),
+    /// By their subjects, all rows of the runs that are merged into this one.
+    Sources(usize),
+}
+
+pub struct Scan {
+    over: Over,
+    /// Where it goes on; `None` at its end.
+    from: Option<Subject>,
+    /// It ends where names do not begin with this.
+    within: Subject,
+    pub at_once: usize,
+    pub lent: Lent,
+}
+
+/// The least of all names behind `name`.
+pub fn behind(name: &[u8]) -> Subject {
+    name.iter().copied().chain([0]).collect()
+}
+
+impl Scan {
+    pub fn of(tables: &[Table], from: &[u8]) -> Self {
+        Self::new(Over::Tables(tables.into()), from)
+    }
+
+    /// From behind a name on, or from the beginning.
+    pub fn after(tables: &[Table], name: Option<&[u8]>) -> Self {
+        Self::of(tables, &name.map(behind).unwrap_or_default())
+    }
+
+    /// What is still to be merged into run `number`.
+    pub fn of_merge(number: usize) -> Self {
+        Self::new(Over::Sources(number), &[])
+    }
+
+    fn new(over: Over, from: &[u8]) -> Self {
+        let (from, within) = (Some(from.into()), Subject::new());
+        Self { over, from, within, at_once: ROWS_AT_ONCE, lent: Lent::default() }
+    }
+
+    #[must_use]
+    pub fn within(self, prefix: &[u8]) -> Self {
+        Self { within: prefix.into(), ..self }
+    }
+
+    /// Whether others may want the pages that are read for it: those of a merge are about to go.
+    pub fn shares_pages(&self) -> bool {
+        matches!(self.over, Over::Tables(_))
+    }
+
+    /// Where it would go on.
+    pub fn rest(self) -> Option<Subject> {
+        self.from
+    }
+
+    /// Passes over all that a page may have said of its one table, whichever layer says it: older rows may be outdated.
+    pub fn pass_over(&mut self, lost: &Missing) {
+        let Over::Tables(tables) = &self.over else { unreachable!("a merge leaves out nothing") };
+        assert_eq!(tables.len(), 1, "it is known in which table the page was wanted");
+        self.from = lost.last.strip_prefix(&[tables[0] as u8]).map(behind);
+    }
+}
+
+/// One table of one layer, or all of a run.
+struct Source<'a> {
+    table: Option<Table>,
+    layer: Layer<'a>,
+}
+
+enum Layer<'a> {
+    Memtable { memtable: &'a Memtable, at: Option<(Row<'a>, memtable::Rows<'a>)> },
+    Run { run: &'a Run, piece: usize, at: Option<Box<piece::Cursor>> },
+}
+
+impl Source<'_> {
+    #[inline]
+    fn row(&self) -> Option<Row<'_>> {
+        match &self.layer {
+            Layer::Memtable { at, .. } => at.as_ref().map(|(row, _)| *row),
+            Layer::Run { at, .. } => {
+                let row = at.as_ref()?.row()?;
+                self.table.is_none_or(|table| row.subject[0] == table as u8).then_some(row)
+            }
+        }
+    }
+
+    /// By which its row is ordered.
+    #[inline]
+    fn place(&self) -> &[u8] {
+        &self.row().expect("it has not ended").subject[usize::from(self.table.is_some())..]
+    }
+
+    fn seek(&mut self, place: &[u8], lent: &Lent) -> Result<(), Lack> {
+        let subject = self.table.map_or_else(|| place.into(), |table| table.subject(place));
+        match &mut self.layer {
+            Layer::Memtable { memtable, at } => {
+                let mut rows = memtable.from(&subject);
+                *at = rows.next().map(|row| (row, rows));
+            }
+            Layer::Run { run, piece, at } => {
+                let subject = (&subject).max(&run.from);
+                *piece = run.reaching(subject);
+                *at = enter(run, *piece, self.table, subject, lent)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn pass(&mut self, lent: &mut Lent) -> Result<(), Lack> {
+        match &mut self.layer {
+            Layer::Memtable { at, .. } => {
+                *at = at.take().and_then(|(_, mut rows)| Some((rows.next()?, rows)));
+            }
+            Layer::Run { run, piece, at } => {
+                let cursor = at.as_mut().expect("it has not ended");
+                cursor.pass(lent)?;
+                if cursor.row().is_none() {
+                    *piece += 1;
+                    *at = enter(run, *piece, self.table, &[], lent)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// At `subject` in piece `number`, unless the run or the table has ended before that.
+fn enter(
+    run: &Run,
+    number: usize,
+    table: Option<Table>,
+    subject: &[u8],
+    lent: &Lent,
+) -> Result<Option<Box<piece::Cursor>>, Lack> {
+    let tables = table.map_or(u16::MAX, |table| 1 << table as u8);
+    let piece = run.pieces.get(number).filter(|piece| piece.tables & tables != 0);
+    piece.map(|piece| piece.seek(subject, lent).map(Box::new)).transpose()
+}
+
+/// Sources side by side.
+struct Front<'a> {
+    /// Table by table, the newest layer first.
+    sources: Vec<Source<'a>>,
+    /// Those that have not ended, by place and then by number, the least last.
+    order: Vec<usize>,
+}
+
+impl Front<'_> {
+    fn line_up(&mut self, number: usize) {
+        if self.sources[number].row().is_some() {
+            let own = (self.sources[number].place(), number);
+            let is_behind = |other: &usize| (self.sources[*other].place(), *other) > own;
+            let at = self.order.iter().rposition(is_behind).map_or(0, |at| at + 1);
+            self.order.insert(at, number);
+        }
+    }
+
+    /// The next place, what counts there, and how many sources say something of it.
+    fn next(&self) -> Option<(&[u8], Row<'_>, usize)> {
+        let mut sources = self.order.iter().rev().map(|number| &self.sources[*number]);
+        let newest = sources.next()?;
+        let (place, mut row, mut count) = (newest.place(), newest.row()?, 1);
+        for other in sources.take_while(|source| source.place() == place) {
+            let other = other.row()?;
+            count += 1;
+            if other.subject[0] == row.subject[0] {
+                row.shadows = other.shadows;
+            } else if row.value.is_none() {
+                row = other;
+            }
+        }
+        Some((place, row, count))
+    }
+}
+
+impl Tree {
+    /// Shows `visit` some rows more, those that are gone among them. Says whether it has stopped, or seen all.
+    pub fn go_on(&self, scan: &mut Scan, visit: &mut Visit<'_>) -> Result<bool, Lack> {
+        let Some(from) = &mut scan.from else { return Ok(true) };
+        let mut front = Front { sources: self.sources(&scan.over), order: Vec::new() };
+        for number in 0..front.sources.len() {
+            front.sources[number].seek(from, &scan.lent)?;
+            front.line_up(number);
+        }
+        if scan.lent.pages() > 2 * BLOCKS_AT_ONCE as usize * front.sources.len() {
+            // Seeks have left them behind.
+            scan.lent = Lent::default();
+        }
+        let mut done = 0;
+        while done < scan.at_once {
+            let next = front.next().filter(|(place, ..)| place.starts_with(&scan.within));
+            let Some((place, row, count)) = next else {
+                scan.from = None;
+                return Ok(true);
+            };
+            let step = visit(row)?;
+            from.clear();
+            from.extend_from_slice(place);
+            match step {
+                Step::Stop => return Ok(true),
+                Step::Next => {
+                    from.push(0);
+                    for _ in 0..count {
+                        let number = front.order.pop().expect("it was counted");
+                        front.sources[number].pass(&mut scan.lent)?;
+                        front.line_up(number);
+                    }
+                    done += count;
+                }
+                Step::Seek(place) => {
+                    assert!(*from < place, "a scan goes forwards");
+                    *from = place;
+                    while let Some(number) =
+                        front.order.pop_if(|number| front.sources[*number].place() < &from[..])
+                    {
+                        front.sources[number].seek(from, &scan.lent)?;
+                        front.line_up(number);
+                        done += ROWS_OF_SEEK;
+                    }
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    fn sources(&self, over: &Over) -> Vec<Source<'_>> {
+        let of_run = |run| Layer::Run { run, piece: 0, at: None };
+        match over {
+            Over::Sources(number) => {
+                let runs = self.runs.sources_of(*number).iter().rev();
+                runs.map(|run| Source { table: None, layer: of_run(run) }).collect()
+            }
+            Over::Tables(tables) => {
+                let of_table = |table: Table| {
+                    let near =
+                        self.memtables().map(|memtable| Layer::Memtable { memtable, at: None });
+                    let layers = near.chain(self.runs.iter().rev().map(of_run));
+                    layers.map(move |layer| Source { table: Some(table), layer })
+                };
+                tables.iter().copied().flat_map(of_table).collect()
+            }
+        }
+    }
+}

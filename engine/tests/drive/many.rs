@@ -1,0 +1,247 @@
+//! An index of many keys: its runs are merged beside everything else, and it may be larger than its memory.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::drive::{Drive, Format};
+use basalt_engine::record::Kind;
+use basalt_engine::request::{Certificate, ListRequest, Reply, Request, SetMap};
+use basalt_engine::seam::Clock;
+use basalt_engine::sim::{Latency, SimDisk, SimRuntime};
+use basalt_engine::superblock::SetCount;
+use basalt_engine::units::{BlockCount, Epoch, Key, OperationId, PayloadId, Slot};
+use futures_util::future::join_all;
+
+use crate::support::{
+    JOURNAL_START, SimDrive, audit, check_run, check_small, digest, format, idle, in_world,
+    inspect, key, list_all, make_former, put_ok, request, settle, stage_run, with_drive,
+};
+
+const JOURNAL: BlockCount = BlockCount(256);
+const SEGMENT: BlockCount = BlockCount(512);
+const KEYS: u128 = 6_000;
+const WRITERS: u128 = 20;
+
+/// A drive with room for a few thousand keys.
+pub(crate) fn disk() -> SimDisk {
+    let length = JOURNAL_START + JOURNAL.0 + 40 * SEGMENT.0;
+    let disk = SimDisk::new(3, BlockCount(length));
+    let format =
+        Format { journal_blocks: Some(JOURNAL), segment_blocks: Some(SEGMENT), ..format() };
+    in_world(&disk, 1, |storage, runtime| async move {
+        Drive::format(&runtime, &storage, &format).await.expect("the disk is well");
+    });
+    disk
+}
+
+/// Writes the keys from `first` on, some at a time. Says how long the last to be answered waited at most.
+pub(crate) async fn write(
+    drive: &Rc<SimDrive>,
+    clock: &impl Clock,
+    keys: std::ops::Range<u128>,
+) -> Duration {
+    let (next, longest) = (Cell::new(keys.start), Cell::new(Duration::ZERO));
+    let writers = (0..WRITERS).map(|_| async {
+        while next.get() < keys.end {
+            let id = next.replace(next.get() + 1);
+            let (name, start) = (format!("key {id}"), clock.now());
+            put_ok(drive, &name, id).await;
+            settle(drive, &name, Slot::first(0), id).await;
+            longest.set(longest.get().max(clock.now().since(start)));
+        }
+    });
+    join_all(writers).await;
+    longest.get()
+}
+
+/// Memory for the index of a small part of the keys.
+pub(crate) const MEMORY: u64 = 256 << 10;
+
+/// Works on the drive with that much memory.
+pub(crate) fn opened<T: 'static>(
+    disk: &SimDisk,
+    work: impl AsyncFnOnce(&Rc<SimDrive>, &SimRuntime) -> T + 'static,
+) -> T {
+    in_world(disk, 4, |storage, runtime| async move {
+        let opened = Drive::open_within(runtime.clone(), storage, SetCount::default(), MEMORY);
+        work(&opened.await.expect("it opens"), &runtime).await
+    })
+}
+
+/// A drive with the keys below `end`, and nothing in its journal.
+pub(crate) fn filled(end: u128) -> SimDisk {
+    let disk = disk();
+    opened(&disk, async move |drive, runtime| {
+        write(drive, runtime, 1..end).await;
+        idle(runtime).await;
+        drive.close().await.expect("the disk is well");
+    });
+    disk
+}
+
+/// Every key of the drive, as its listing has them.
+async fn list(drive: &Rc<SimDrive>) -> Vec<Key> {
+    let mut keys: Vec<Key> = Vec::new();
+    let mut after = None;
+    loop {
+        let request = Request::List(ListRequest { after, ..list_all(1000) });
+        let Reply::Listed(page) = drive.handle(request).await else { panic!("a page") };
+        keys.extend(page.entries.into_iter().map(|entry| entry.key));
+        after = page.fingerprint.next;
+        if after.is_none() {
+            return keys;
+        }
+    }
+}
+
+#[test]
+fn an_index_beyond_its_memory_is_asked_with_one_read() {
+    let disk = filled(KEYS);
+    let device = disk.clone();
+    in_world(&disk, 5, |storage, runtime| async move {
+        let opened = Drive::open_within(runtime, storage, SetCount::default(), MEMORY);
+        let drive = opened.await.expect("it opens");
+        let before = device.reads();
+        let known =
+            (0..KEYS / 7).map(|at| 1 + at * 2477 % (KEYS - 1)).map(|id| (id, format!("key {id}")));
+        let mut asked = 0;
+        for (id, name) in known {
+            let slots = digest(&drive, &key(&name)).await.slots;
+            assert!(slots.len() == 1 && slots[0].has_shards, "key {id}");
+            asked += 1;
+        }
+        let reads = device.reads() - before;
+        assert!((asked / 4..=asked * 21 / 20).contains(&reads), "{reads} reads for {asked} keys");
+
+        let before = device.reads();
+        for id in 1..2000 {
+            assert!(digest(&drive, &key(&format!("no key {id}"))).await.slots.is_empty());
+        }
+        let reads = device.reads() - before;
+        assert!(reads < 20, "{reads} reads for 2000 keys that are not there");
+
+        let keys = list(&drive).await;
+        assert!(keys.is_sorted() && keys.len() as u128 == KEYS - 1, "{} keys", keys.len());
+        let bytes = drive.index_memory_bytes();
+        assert!(bytes < MEMORY * 11 / 10, "{bytes} bytes in memory");
+        check_small(&drive, PayloadId(70), 100).await;
+    });
+}
+
+#[test]
+fn nobody_waits_for_a_merge_and_it_holds_everything() {
+    let disk = disk();
+    disk.set_latency(Latency { slow_ppm: 0, ..Latency::default() });
+    with_drive(&disk, 2, |drive, runtime| async move {
+        let (few, many) = (1..KEYS / 8, KEYS / 8..KEYS);
+        let at_first = write(&drive, &runtime, few).await;
+        let with_many = write(&drive, &runtime, many).await;
+        assert!(with_many <= at_first * 2, "{with_many:?} with many keys, {at_first:?} with few");
+    });
+    disk.power_cut();
+    audit(&disk);
+    let checkpoint = inspect(&disk, async |drive| drive.checkpoint());
+    assert!(checkpoint.runs as u64 <= checkpoint.number * 2 / 3, "{checkpoint:?}");
+    with_drive(&disk, 3, |drive, _| async move {
+        for id in 1..KEYS {
+            let slots = digest(&drive, &key(&format!("key {id}"))).await.slots;
+            assert_eq!(slots.len(), 1, "key {id}");
+            check_small(&drive, PayloadId(id), 100).await;
+        }
+    });
+}
+
+#[test]
+fn opening_reads_hardly_more_where_there_are_more_keys() {
+    let reads = |keys| {
+        let disk = filled(keys);
+        let (device, before) = (disk.clone(), disk.reads());
+        opened(&disk, async move |_, _| device.reads() - before)
+    };
+    let (few, many) = (reads(KEYS / 30), reads(3 * KEYS));
+    assert!(many <= few + 24, "{many} reads with many keys, {few} with few");
+}
+
+#[test]
+fn a_listing_reads_nothing_of_groups_and_of_what_was_deleted() {
+    let disk = filled(KEYS);
+    let reads_of = |request: ListRequest, entries: usize| {
+        let device = disk.clone();
+        opened(&disk, async move |drive, _| {
+            let before = device.reads();
+            let reply = drive.handle(Request::List(request)).await;
+            let Reply::Listed(page) = reply else { panic!("{reply:?}") };
+            assert_eq!((page.entries.len(), page.fingerprint.next), (entries, None));
+            device.reads() - before
+        })
+    };
+    let runs = || inspect(&disk, async |drive| drive.checkpoint().runs as u64);
+    let grouped = reads_of(ListRequest { delimiter: Some(" ".into()), ..list_all(10) }, 1);
+    assert!(grouped <= 4 * runs(), "{grouped} reads");
+    opened(&disk, async |drive, runtime| {
+        for id in 1..KEYS {
+            let (name, slot) = (format!("key {id}"), Slot::first(0));
+            let base = Some(Certificate { slot, operation: OperationId(id) });
+            drive.handle(request(&key(&name), slot.next(), base, Kind::Tombstone, KEYS + id)).await;
+            settle(drive, &name, slot.next(), KEYS + id).await;
+        }
+        runtime.sleep(Duration::from_secs(60)).await;
+    });
+    audit(&disk);
+    let deleted = reads_of(list_all(10), 0);
+    assert!(deleted <= 3 * runs(), "{deleted} reads");
+}
+
+#[test]
+fn compaction_reads_what_it_moves_and_no_other_payloads() {
+    let disk = filled(3 * KEYS);
+    let device = disk.clone();
+    opened(&disk, async move |drive, _| {
+        let id = |number: u128| PayloadId(number << 64);
+        for _ in 0..4 {
+            drive.compact().await.expect("there is room");
+        }
+        for number in 1..100 {
+            stage_run(drive, id(number), &key("long"), OperationId(1), 50).await;
+        }
+        for number in (1..100).filter(|number| number % 10 != 0) {
+            drive.handle(Request::Discard { payload: id(number) }).await;
+        }
+        let free = async || match drive.handle(Request::Status).await {
+            Reply::Status(status) => status.free_bytes,
+            other => panic!("{other:?}"),
+        };
+        let (reads, before) = (device.reads(), free().await);
+        drive.compact().await.expect("there is room");
+        assert!(device.reads() - reads < 60, "{} reads", device.reads() - reads);
+        assert!(free().await > before + 2 * SEGMENT.bytes());
+        for number in (10..100).step_by(10) {
+            check_run(drive, id(number), 50).await;
+        }
+    });
+    audit(&disk);
+}
+
+#[test]
+fn a_drive_stays_in_format_1_until_its_map_has_a_generation_and_takes_less_room_afterwards() {
+    let disk = disk();
+    make_former(&disk);
+    let found =
+        || inspect(&disk, async |drive| (drive.superblock().format, drive.checkpoint().bytes));
+    for keys in [1..KEYS / 2, KEYS / 2..KEYS] {
+        opened(&disk, async |drive, runtime| {
+            write(drive, runtime, keys).await;
+            drive.close().await.expect("the disk is well");
+        });
+    }
+    let before = found();
+    opened(&disk, async |drive, _| {
+        let map = SetMap { epoch: Epoch(9), generation: 1, ..drive.map() };
+        assert!(matches!(drive.handle(Request::InstallMap { map }).await, Reply::Done));
+    });
+    let after = found();
+    assert!((before.0, after.0) == (1, 2) && after.1 * 2 < before.1, "{before:?}, {after:?}");
+    audit(&disk);
+    assert_eq!(opened(&disk, async |drive, _| list(drive).await.len()) as u128, KEYS - 1);
+}

@@ -1,0 +1,80 @@
+//! A damaged drive is made into a new one, which has what could be read and claims nothing else.
+
+use basalt_engine::drive::{Drive, Salvaged};
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::sim::SimDisk;
+use basalt_engine::units::{DriveId, DriveIndex, PayloadId};
+
+use crate::many::{MEMORY, filled, opened, write};
+use crate::support::{audit, check_small, digest, idle, in_world, inspect, key, put_ok};
+
+const KEYS: u128 = 400;
+const NEW: DriveId = DriveId(77);
+
+fn salvage(disk: &SimDisk) -> Salvaged {
+    let salvaged = in_world(disk, 1, |storage, runtime| async move {
+        Drive::salvage(runtime, storage, NEW, MEMORY, &|_| {}).await
+    });
+    audit(disk);
+    salvaged.expect("the disk is well otherwise")
+}
+
+/// How many objects are whole. The others are not there, or not settled.
+fn whole(disk: &SimDisk) -> u128 {
+    opened(disk, async |drive, _| {
+        assert!(drive.id() == NEW && !drive.is_in_its_map(DriveIndex(0)), "it must not vote");
+        drive.verify_index().await.expect("it is sound");
+        put_ok(drive, "afterwards", 1 << 70).await;
+        let mut whole = 0;
+        for id in 1..KEYS {
+            let slots = digest(drive, &key(&format!("key {id}"))).await.slots;
+            if slots.iter().any(|slot| slot.settled || slot.has_shards) {
+                check_small(drive, PayloadId(id), 100).await;
+                whole += 1;
+            }
+        }
+        whole
+    })
+}
+
+#[test]
+fn whichever_block_of_the_index_is_lost_the_rest_is_kept() {
+    let extents = inspect(&filled(KEYS), async |drive| drive.index_extents());
+    let mut kept = Vec::new();
+    for block in extents.iter().flat_map(|extent| extent.start.0..extent.end().0) {
+        let disk = filled(KEYS);
+        disk.rot(block, 100);
+        opened(&disk, async |drive, _| {
+            assert!(drive.verify_index().await.is_err() && !drive.is_whole_by_now().await);
+            let reply = drive.handle(Request::Digest { key: key("any"), payload: false }).await;
+            assert!(matches!(reply, Reply::Failed(_)), "a damaged drive abstains: {reply:?}");
+        });
+        salvage(&disk);
+        kept.push(whole(&disk));
+    }
+    kept.sort_unstable();
+    assert!(kept[0] == 0 && kept[kept.len() / 2] > KEYS / 2, "{kept:?}");
+}
+
+#[test]
+fn what_a_journal_had_before_its_damage_is_kept_wherever_the_salvage_is_cut() {
+    let disk = filled(KEYS - 50);
+    opened(&disk, async |drive, runtime| {
+        write(drive, runtime, KEYS - 50..KEYS).await;
+        put_ok(drive, "lost", 1 << 80).await;
+        idle(runtime).await;
+    });
+    let batches = inspect(&disk, async |drive| drive.batches().await);
+    disk.rot(batches[batches.len() - 2].at.0, 700);
+    disk.record();
+    let all = 2 * (KEYS as u64 - 1);
+    assert_eq!(salvage(&disk), Salvaged { kept: all, of: all });
+    let recording = disk.take_recording();
+    for point in 0..=recording.points() {
+        let cut = recording.image_at(point, point as u64);
+        if inspect(&cut, async |drive| drive.damage().is_some()) {
+            salvage(&cut);
+        }
+        assert_eq!(whole(&cut), KEYS - 1, "cut at {point}");
+    }
+}
