@@ -97,8 +97,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     fn builder(&self) -> Builder {
-        let index = &self.state.borrow().index;
-        Builder::new(self.runtime.random_u64(), index.tree.salt(), index.shape())
+        let State { index, superblock, .. } = &*self.state.borrow();
+        // A start may draw what the one before it drew.
+        let id = self.runtime.random_u64() ^ superblock.sequence << 16;
+        Builder::new(id, index.tree.salt(), index.shape())
     }
 
     async fn place(

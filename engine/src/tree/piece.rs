@@ -24,7 +24,7 @@ pub type Pages = Vec<(u32, Rc<Page>)>;
 
 #[derive(Default, Debug)]
 pub struct Piece {
-    /// Drawn at random.
+    /// No other piece of the drive has it, or had it.
     pub(super) id: u64,
     start: Cell<BlockIndex>,
     /// Blocks from its start on: where the leaves end, the guide, and the filter.
