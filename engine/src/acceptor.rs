@@ -275,7 +275,8 @@ impl KeyState {
 
     /// Whether nothing is left to do for this key, and no listing shows it.
     pub fn is_spent(&self) -> bool {
-        self.is_settled() && !self.may_be_live(true, true)
+        let is_pending = self.records().any(Record::is_pending);
+        self.is_settled() && !self.may_be_live(true, true) && !is_pending
     }
 
     /// Every record held; the payloads they name must be kept.

@@ -213,6 +213,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             self.check_sound()?;
         }
         let reply = self.dispatch(request).await?;
+        if self.state.borrow().index.tree.runs().are_littered() {
+            self.merge_runs();
+        }
         // What was fenced meanwhile answers nothing.
         self.journal.check()?;
         Ok(reply)

@@ -101,6 +101,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Something was refused for want of room, by whoever cannot wait until it is measured again.
     pub(super) fn measure_soon(self: &Rc<Self>) {
+        self.compact_if_short();
         if self.may_measure_again() {
             self.measured_at.set(self.runtime.now());
             let drive = Rc::clone(self);

@@ -4,6 +4,7 @@
 //! So the tree is whole after each step, a manifest may be written between any two, a restart goes on from there, and
 //! a merge of any size needs no more room than a few pieces. Runs that come later are merged in between, and first.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
@@ -17,6 +18,8 @@ use crate::units::BlockCount;
 const MERGED_AT_ONCE: u64 = 4;
 /// All runs are merged when one row of so many makes garbage of another.
 const GARBAGE: u64 = 5;
+/// And when scans have passed over so many times as much garbage as there are rows: that has cost what a merge does.
+const PASSED_OVER: u64 = 2;
 
 /// Rows in order, each subject once.
 #[derive(Default, Debug)]
@@ -72,63 +75,74 @@ impl Run {
     }
 }
 
-/// The oldest first.
 #[derive(Default, Debug)]
-pub struct Runs(Vec<Run>);
+pub struct Runs {
+    /// The oldest first.
+    all: Vec<Run>,
+    /// Rows that scans have passed over because they are gone, since all runs were last merged.
+    pub(super) passed_over: Cell<u64>,
+}
 
 impl Runs {
     pub(super) fn iter(&self) -> std::slice::Iter<'_, Run> {
-        self.0.iter()
+        self.all.iter()
     }
     pub(super) fn push(&mut self, run: Run) {
-        self.0.push(run);
+        self.all.push(run);
     }
     pub fn count(&self) -> usize {
-        self.0.len()
+        self.all.len()
     }
     pub fn pieces(&self) -> impl Iterator<Item = &Rc<Piece>> {
-        self.0.iter().flat_map(|run| &run.pieces)
+        self.all.iter().flat_map(|run| &run.pieces)
     }
     pub fn piece_count(&self) -> usize {
-        self.0.iter().map(|run| run.pieces.len()).sum()
+        self.all.iter().map(|run| run.pieces.len()).sum()
     }
     pub fn blocks(&self) -> BlockCount {
-        BlockCount(self.0.iter().map(|run| run.blocks).sum())
+        BlockCount(self.all.iter().map(|run| run.blocks).sum())
     }
     /// Of run `number`, and those that are merged into it.
     pub fn blocks_of_merge(&self, number: usize) -> BlockCount {
-        BlockCount(self.0[number..self.sources(number).end].iter().map(|run| run.blocks).sum())
+        BlockCount(self.all[number..self.sources(number).end].iter().map(|run| run.blocks).sum())
     }
 
     /// The runs that are merged into run `number`.
     pub(super) fn sources_of(&self, number: usize) -> &[Run] {
-        &self.0[self.sources(number)]
+        &self.all[self.sources(number)]
     }
     fn sources(&self, number: usize) -> Range<usize> {
-        number + 1..number + 1 + self.0[number].sources
+        number + 1..number + 1 + self.all[number].sources
     }
 
     /// Begins a merge if one is due, and says which is to make a step: the one that began last.
     pub(super) fn next_merge(&mut self) -> Option<usize> {
-        let last = self.0.iter().rposition(|run| run.sources > 0);
+        let last = self.all.iter().rposition(|run| run.sources > 0);
         let Some(first) = self.due(last.map_or(0, |last| self.sources(last).end)) else {
             return last;
         };
-        self.0.insert(first, Run { sources: self.0.len() - first, ..Run::default() });
+        self.all.insert(first, Run { sources: self.all.len() - first, ..Run::default() });
         Some(first)
+    }
+
+    /// Whether all runs should be merged, for the garbage that they have.
+    pub fn are_littered(&self) -> bool {
+        let sum = |of: fn(&Run) -> u64| self.all.iter().map(of).sum::<u64>();
+        let (rows, shadowing) = (sum(|run| run.rows), sum(|run| run.shadowing));
+        let is_in_the_way = shadowing > 0 && self.passed_over.get() >= PASSED_OVER * rows;
+        self.all.len() > 1 && (shadowing * GARBAGE >= rows || is_in_the_way)
     }
 
     /// The first of the runs from `free` on that is worth merging with all behind it.
     fn due(&self, free: usize) -> Option<usize> {
-        let sum = |first: usize, of: fn(&Run) -> u64| self.0[first..].iter().map(of).sum::<u64>();
-        let is_littered = sum(0, |run| run.shadowing) * GARBAGE >= sum(0, |run| run.rows);
-        if free == 0 && self.0.len() > 1 && is_littered {
+        if free == 0 && self.are_littered() {
             return Some(0);
         }
-        let last = self.0.len().checked_sub(MERGED_AT_ONCE as usize)?;
+        let last = self.all.len().checked_sub(MERGED_AT_ONCE as usize)?;
         // Less a half, for runs are never quite alike.
         let is_outgrown = |first: &usize| {
-            self.0[*first].blocks * (2 * MERGED_AT_ONCE - 1) <= 2 * sum(*first, |run| run.blocks)
+            let together: u64 = self.all[*first..].iter().map(|run| run.blocks).sum();
+            self.all[*first].blocks * (2 * MERGED_AT_ONCE - 1) <= 2 * together
         };
         (free..=last).find(is_outgrown)
     }
@@ -140,16 +154,19 @@ impl Runs {
         piece: Option<Rc<Piece>>,
         rest: Option<Subject>,
     ) -> Vec<Rc<Piece>> {
-        let (sources, merged) = (self.sources(number), &mut self.0[number]);
+        let (sources, merged) = (self.sources(number), &mut self.all[number]);
         assert!(!sources.is_empty(), "run {number} is being merged into");
         piece.into_iter().for_each(|piece| merged.push(piece));
         let Some(rest) = rest else {
             merged.sources = 0;
+            if number == 0 {
+                self.passed_over.set(0);
+            }
             let first = if merged.pieces.is_empty() { number } else { sources.start };
-            return self.0.drain(first..sources.end).flat_map(|run| run.pieces).collect();
+            return self.all.drain(first..sources.end).flat_map(|run| run.pieces).collect();
         };
         let mut passed = Vec::new();
-        for run in &mut self.0[sources] {
+        for run in &mut self.all[sources] {
             assert!(run.from < rest, "a merge goes forwards");
             run.from = rest.clone();
             passed.extend(std::iter::from_fn(|| run.pop_passed()));
@@ -160,7 +177,7 @@ impl Runs {
     /// As a manifest has them.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        for run in &self.0 {
+        for run in &self.all {
             put_number(&mut out, run.sources as u64);
             put_counted(&mut out, &run.from);
             put_number(&mut out, run.pieces.len() as u64);
@@ -184,6 +201,8 @@ impl Runs {
             owed = if owed > 0 { owed - 1 } else { sources };
             runs.push(run);
         }
-        (owed == 0).then_some(Self(runs)).ok_or(MalformedEntry("sources of a merge"))
+        (owed == 0)
+            .then_some(Self { all: runs, ..Self::default() })
+            .ok_or(MalformedEntry("sources of a merge"))
     }
 }

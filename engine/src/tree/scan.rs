@@ -224,6 +224,9 @@ impl Tree {
                 return Ok(true);
             };
             let step = visit(row)?;
+            if row.value.is_none() && matches!(scan.over, Over::Tables(_)) {
+                self.runs.passed_over.update(|rows| rows + count as u64);
+            }
             from.clear();
             from.extend_from_slice(place);
             match step {

@@ -254,3 +254,23 @@ fn runs_stay_few_and_rows_are_written_and_read_seldom() {
     some.iter().for_each(|subject| world.get(subject));
     assert!((500..=1010).contains(&world.reads), "{} reads for 1,000 rows", world.reads);
 }
+
+#[test]
+fn a_little_garbage_goes_when_scans_pass_over_it_again_and_again() {
+    let mut world = World::new();
+    let subjects =
+        |table: Table, count: u16| (0..count).map(move |at| table.subject(&at.to_be_bytes()));
+    let all = subjects(Table::Keys, 1000).chain(subjects(Table::Unsettled, 100));
+    all.for_each(|subject| world.set(subject, Some(Vec::new())));
+    world.write(USUAL);
+    subjects(Table::Unsettled, 100).for_each(|subject| world.set(subject, None));
+    world.write(USUAL);
+    for _ in 0..12 {
+        assert!(!world.merge(USUAL), "it has not cost much yet");
+        world.scan(&[Table::Unsettled], &[], false);
+    }
+    while world.merge(USUAL) {}
+    world.reads = 0;
+    world.scan(&[Table::Unsettled], &[], false);
+    assert_eq!((world.tree.runs().count(), world.reads), (1, 0));
+}

@@ -32,9 +32,11 @@ pub(crate) struct Mix {
     pub(crate) smalls: u64,
     pub(crate) runs: u64,
     pub(crate) others: u64,
+    /// Of the longest copy.
+    pub(crate) bytes: usize,
 }
 
-pub(crate) const EVERYTHING: Mix = Mix { copies: 4, smalls: 2, runs: 2, others: 1 };
+pub(crate) const EVERYTHING: Mix = Mix { copies: 4, smalls: 2, runs: 2, others: 1, bytes: 8000 };
 
 pub(crate) struct Client {
     pub(crate) number: u64,
@@ -111,7 +113,7 @@ impl Client {
                 Err(error) => panic!("{error}"),
             }
         }
-        let Mix { copies, smalls, runs, others } = self.mix;
+        let Mix { copies, smalls, runs, others, .. } = self.mix;
         let drawn = self.prng.below(copies + smalls + runs + 12 * others);
         if drawn < copies {
             return self.put_copy(drive, &key).await;
@@ -199,7 +201,7 @@ impl Client {
     }
 
     async fn put_copy(&mut self, drive: &Rc<SimDrive>, key: &Key) {
-        let bytes = 1 + self.prng.index(8000);
+        let bytes = 1 + self.prng.index(self.mix.bytes);
         let (payload, operation) = (PayloadId(self.fresh_id()), OperationId(self.fresh_id()));
         let value = record(Kind::Data, operation, vec![layout(payload, bytes as u64)]);
         self.accept(drive, key, value, Some(Shape::Small { bytes })).await;

@@ -27,6 +27,8 @@ const SEEDS: u64 = 5;
 const FORKS: u64 = 3;
 /// One disk of so many is cut a second time while it recovers.
 const CUT_TWICE: u64 = 40;
+/// The others are opened with a seed that gives memory for the index, which is faster.
+const WITH_MEMORY: u64 = 2;
 
 /// What a drive should know at one moment of a client.
 struct Moment {
@@ -234,8 +236,8 @@ fn cut_everywhere(name: &str, mix: Mix) {
 fn check_cut(walk: &Walk<'_>, subset: u64, twice: bool, seed: u64, histories: &Rc<Vec<History>>) {
     let (disk, point) = (walk.fork(subset), walk.point());
     let check = AssertUnwindSafe(|| match twice {
-        true => cut_twice(&disk, seed, histories, point),
-        false => drop(recover(&disk, seed, histories, point)),
+        true => cut_twice(&disk, subset % 1000, histories, point),
+        false => drop(recover(&disk, WITH_MEMORY, histories, point)),
     });
     if let Err(panic) = catch_unwind(check) {
         println!("seed {seed}, point {point}, subset {subset}");
@@ -245,14 +247,20 @@ fn check_cut(walk: &Walk<'_>, subset: u64, twice: bool, seed: u64, histories: &R
 
 #[test]
 fn power_cuts_lose_nothing_of_small_objects() {
-    let mix = Mix { copies: 16, smalls: 6, runs: 0, others: 1 };
+    let mix = Mix { copies: 16, smalls: 6, runs: 0, ..EVERYTHING };
     cut_everywhere("power_cuts_lose_nothing_of_small_objects", mix);
 }
 
 #[test]
 fn power_cuts_lose_nothing_of_long_shards() {
-    let mix = Mix { copies: 1, smalls: 1, runs: 9, others: 1 };
+    let mix = Mix { copies: 1, smalls: 1, runs: 9, ..EVERYTHING };
     cut_everywhere("power_cuts_lose_nothing_of_long_shards", mix);
+}
+
+#[test]
+fn power_cuts_lose_nothing_of_the_index() {
+    let mix = Mix { copies: 8, smalls: 0, runs: 0, others: 1, bytes: 100 };
+    cut_everywhere("power_cuts_lose_nothing_of_the_index", mix);
 }
 
 #[test]

@@ -13,3 +13,6 @@ mod salvage;
 mod scrub;
 mod space;
 mod support;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -16,6 +16,8 @@ use crate::verdict::Verdict;
 /// The tests that stand above the crates: model, simulation, crash.
 const SYSTEM_TESTS: &str = "basalt-tests";
 const SERVER: &str = "basalt-server";
+/// It has no tests, and what it depends on would have the server built a second time.
+const INDEX_BENCH: &str = "basalt-bench-index";
 const MACHETE: &str = "cargo-machete@0.9.2";
 /// A step that takes longer hangs: the slowest, a build from nothing on two cores, takes minutes.
 const LIMIT: Duration = Duration::from_secs(40 * 60);
@@ -72,7 +74,9 @@ fn steps() -> Result<Vec<Step>> {
         Step::new("unused", "machete"),
         Step::new(
             "test",
-            &format!("test --release --workspace --exclude {SYSTEM_TESTS} --exclude {SERVER}"),
+            &format!(
+                "test --release --workspace --exclude {SYSTEM_TESTS} --exclude {SERVER} --exclude {INDEX_BENCH}"
+            ),
         ),
         // They take a quarter more time as they are than optimised, which takes longer than all of them.
         Step::new(
@@ -90,7 +94,7 @@ fn steps() -> Result<Vec<Step>> {
         steps.push(Step::new(&target, &arguments));
     }
     let tool = "run --release --quiet --package xtask --";
-    steps.push(Step::new("fuzz", &format!("{tool} fuzz --inputs 30000 --seed 2")));
+    steps.push(Step::new("fuzz", &format!("{tool} fuzz --inputs 30000 --seed 2 --unoptimised")));
     steps.push(Step::new("clients", &format!("{tool} clients --short")));
     steps.push(Step::new("chaos", &format!("{tool} chaos --short")));
     steps.push(Step::new("chaos-of-nodes", &format!("{tool} chaos --nodes --short")));

@@ -4,6 +4,7 @@
 //! good ones spoiled by a seeded generator: no coverage steers them, so the stable toolchain is enough,
 //! a failure is told by two numbers, and every test run sees the first few thousand of each target.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -29,13 +30,16 @@ pub(crate) struct Options {
     /// Where the inputs begin; a failure tells its own [default: fresh]
     #[arg(long)]
     seed: Option<u64>,
+    /// Do not optimise the server, which takes longer than a short run does
+    #[arg(long)]
+    unoptimised: bool,
     /// Only these; an unknown name lists them all [default: all]
     target: Vec<String>,
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let seed = options.seed.unwrap_or_else(random::fresh_seed);
-    let targets = choose(targets()?, &options.target)?;
+    let targets = choose(targets(options)?, &options.target)?;
     let (name, amount, time) = match options.inputs {
         Some(inputs) => ("BASALT_FUZZ_INPUTS", inputs, inputs / INPUTS_PER_SECOND_MIN),
         None => ("BASALT_FUZZ_SECONDS", options.seconds, options.seconds),
@@ -44,9 +48,8 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     println!("seed {seed}, {amount} {unit} for each of {} targets", targets.len());
     let mut verdict = Verdict::default();
     for target in &targets {
-        let mut command = command::cargo();
+        let mut command = tests(options, target);
         command
-            .args(["test", "--release", "--quiet", "--package", "basalt-server", "--lib", target])
             .args(["--", "--exact", "--nocapture"])
             .env(name, amount.to_string())
             .env("BASALT_FUZZ_SEED", seed.to_string());
@@ -68,10 +71,19 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     Ok(verdict)
 }
 
+/// Runs the tests of the server that have `name` in theirs.
+fn tests(options: &Options, name: &str) -> Command {
+    let mut command = command::cargo();
+    command.args(["test", "--release", "--quiet", "--package", "basalt-server", "--lib", name]);
+    if options.unoptimised {
+        command.args(["--config", "profile.release.package.basalt-server.opt-level=0"]);
+    }
+    command
+}
+
 /// Their full names, as the test program knows them.
-fn targets() -> Result<Vec<String>> {
-    let mut list = command::cargo();
-    list.args(["test", "--release", "--quiet", "--package", "basalt-server", "--lib", "fuzz::"]);
+fn targets(options: &Options) -> Result<Vec<String>> {
+    let mut list = tests(options, "fuzz::");
     list.args(["--", "--list"]);
     let output = command::output(&mut list, BUILD_LIMIT)?;
     let text = String::from_utf8(output).context("the list of tests")?;
