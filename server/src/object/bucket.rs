@@ -43,10 +43,10 @@ const UNFINISHED_MAX: usize = 10_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    Open = 1,
-    Closing = 2,
+    Open,
+    Closing,
     /// Drives that were away when a closing was taken back are told that it was. It takes writes.
-    Opening = 3,
+    Opening,
 }
 
 /// What a bucket's record holds: incarnation (u64), created (u64), state (u8), versioning (u8; it may
@@ -66,13 +66,16 @@ const VALUE_BYTES: usize = 17;
 /// Keys that end in a slash are exempt.
 const FOLDERS: u8 = 1;
 const QUOTA: u8 = 2;
+/// The class of a record that says "closing" of a bucket that is opening. A node of the first release takes a bucket
+/// in a state that it does not know for deleted; this way it leaves it to whoever is at it.
+const OPENING_CLASS: u8 = 1;
 
 impl Value {
     fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(VALUE_BYTES + 1);
         out.put_u64_le(self.incarnation.0);
         out.put_u64_le(self.created_ms);
-        out.put_u8(self.state as u8);
+        out.put_u8(if self.state == State::Open { 1 } else { 2 });
         out.put_u8(self.versioning as u8);
         let said = if self.exempt.folders { FOLDERS } else { 0 }
             | if self.quota_bytes.is_some() { QUOTA } else { 0 };
@@ -103,6 +106,7 @@ impl Value {
         let word = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight"));
         let state = match bytes[16] {
             1 => State::Open,
+            2 if record.class() == OPENING_CLASS => State::Opening,
             2 => State::Closing,
             3 => State::Opening,
             _ => return None,
@@ -193,6 +197,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let changed = change(value.clone());
         if changed == value {
             return Ok(());
+        }
+        if changed.quota_bytes.is_some() || changed.exempt != Exempt::default() {
+            self.require_upgraded(SYSTEM_SET, "a quota, or an exemption from versioning,")?;
         }
         let write = self.write_bucket(name, &changed, before.condition(), &before);
         write.await.map_err(conflict)?;
@@ -438,7 +445,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         condition: Condition,
         before: &KeyRead,
     ) -> Result<OperationId> {
-        let record = self.system_record(value.encode());
+        let class = if value.state == State::Opening { OPENING_CLASS } else { 0 };
+        let record =
+            Record::encode(&Fields { class, ..self.system_record(value.encode()).fields() });
         let operation = record.operation();
         let write = Write::staged(bucket_key(name), record, condition, before, None);
         self.write_key(SYSTEM_SET, write).await.map(|()| operation)
@@ -490,6 +499,10 @@ mod tests {
             let opening = Value { state: State::Opening, ..value.expect("it is there") };
             let written = store.write_bucket("bucket", &opening, before.condition(), &before).await;
             written.expect("nobody else is at it");
+            let (read, value) = store.bucket_value("bucket").await.expect("all is well");
+            assert_eq!(value, Some(opening));
+            let stored = read.live().expect("it is there").metadata();
+            assert_eq!(stored[16..], [2, 0], "as the first release knows it");
             assert_eq!(store.create_bucket("bucket").await, Err(Error::BucketExists));
             assert_eq!(store.bucket("bucket").await, Ok(bucket));
         });

@@ -17,8 +17,9 @@ use super::home::Home;
 use super::key::head::KeyRead;
 use super::key::register::Write;
 use super::store::Store;
+use super::version::annex::check_removal;
 use super::version::archive::{Version, keeps_versions};
-use super::version::{Removal, VersionName, Which};
+use super::version::{Removal, VersionName, Which, has_given_ids};
 
 /// Keys of one DeleteObjects that are worked on at the same time.
 const DELETES_IN_FLIGHT: usize = 64;
@@ -82,7 +83,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         let keeps = keeps_versions(versioning, before.head());
         match deletion.version {
             Some(name) if keeps => self.remove_version(&key, before, name, &condition).await,
-            Some(VersionName::Id { .. }) => {
+            Some(VersionName::Id { .. } | VersionName::Foreign(_)) => {
                 Ok(Deleted { version: deletion.version, marker: false })
             }
             _ if !keeps => self.delete_only_version(key, &before, condition, versioning).await,
@@ -147,6 +148,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             }
             let is_live = version.record.kind().is_live();
             condition.check(Some(&version.record).filter(|_| is_live))?;
+            check_removal(&version.record, self.runtime().wall().0)?;
             let marker = version.record.kind() == Kind::Marker;
             if self.is_current(key, &read, &version).await? {
                 match self.remove_current(key, &read, &version).await {
@@ -206,7 +208,10 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         let operation = OperationId(self.runtime().random_u128());
         let record = blank(Kind::Removed, operation, self.runtime().wall().0)
             .with_metadata(removal.encode())
-            .with_lineage(Some(Lineage::default()));
+            .with_lineage(Some(Lineage {
+                has_given_ids: has_given_ids(&head.1),
+                ..Lineage::default()
+            }));
         self.write_key(self.place.set, Write::shared(key.clone(), record, read)).await?;
         if let Err(error) = self.finish_removal(self.place.set, key, removal).await {
             // It is removed all the same: whoever writes next does this first.

@@ -1,6 +1,7 @@
 //! Why an object operation did not succeed. `s3::error` is the one place that turns this into S3
 //! codes.
 
+use basalt_engine::record::Transform;
 use basalt_engine::units::{SetIndex, VersionId};
 
 use super::version::VersionName;
@@ -71,6 +72,15 @@ pub enum Error {
         set.0
     )]
     Lost { set: SetIndex, version: VersionId },
+    #[error("the object is stored {transform}, which this release cannot undo")]
+    Transformed { transform: Transform },
+    #[error("the version is protected by {by}")]
+    Protected { by: &'static str },
+    /// What a version was to be given cannot be.
+    #[error("{0}")]
+    InvalidAnnex(&'static str),
+    #[error("{what} has to wait until every node runs this release; try again then")]
+    NotUpgraded { what: &'static str },
     /// The body ended early, or a check of it failed; nothing became visible.
     #[error("request body: {0}")]
     Body(#[from] SourceError),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use basalt_engine::drive::KEPT_FOR;
-use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
+use basalt_engine::record::{Kind, Layout, PayloadForm, Record, Transform};
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::{Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -152,7 +152,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(Object { key, name, record, copy: version.copy })
     }
 
-    /// Bytes `span` of the object that `record` describes; `copy` is its payload, if it came along.
+    /// Bytes `span` of the object that `record` describes; `copy` is its payload, if it came along. Whoever
+    /// wants an object's bytes comes through here.
     pub(super) async fn body(
         &self,
         key: &Key,
@@ -161,6 +162,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         span: Span,
     ) -> Result<ObjectBody<M, R>> {
         assert!(span.start <= span.end && span.end <= record.size());
+        let transform = record.annex().transform;
+        if transform != Transform::None {
+            return Err(Error::Transformed { transform });
+        }
         if let Some(copy) = copy {
             let (start, end) = (span.start as usize, span.end as usize);
             let bytes = copy.slice(start..end);
@@ -190,6 +195,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     pub(super) async fn whole_manifest(&self, key: &Key, layout: &Layout) -> Result<Manifest> {
+        let unreadable = Error::Unreadable { set: SetIndex(layout.set), short_by: 1 };
+        manifest::decode(&self.whole_payload(key, layout).await?).ok_or(unreadable)
+    }
+
+    /// The bytes of a short payload, as they are stored.
+    pub(super) async fn whole_payload(&self, key: &Key, layout: &Layout) -> Result<Bytes> {
         let span = Span { start: 0, end: layout.bytes };
         let mut reader =
             PayloadReader::new(self.clone(), key.clone(), layout.clone(), span, Turn::default());
@@ -197,8 +208,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         while let Some(piece) = reader.next().await? {
             bytes.extend_from_slice(&piece);
         }
-        let unreadable = Error::Unreadable { set: SetIndex(layout.set), short_by: 1 };
-        manifest::decode(&bytes.freeze()).ok_or(unreadable)
+        Ok(bytes.freeze())
     }
 }
 

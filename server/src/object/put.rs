@@ -1,9 +1,9 @@
 //! PUT, from top to bottom: look at the bucket and the key, stage the body, have the record
 //! decided, answer. Everything before the decision is invisible and reclaimable.
 
-use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
+use basalt_engine::record::{Annex, Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::seam::Runtime;
-use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, PayloadId, Slot, VersionId};
+use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot, VersionId};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::join;
 
@@ -17,10 +17,22 @@ use super::metadata::{encode_checksums, encode_metadata};
 use super::payload::layout;
 use super::payload::stage::{self, Staged};
 use super::store::{Place, Store};
+use super::version::annex::check_annex;
 use super::version::{VersionName, Which};
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub async fn put(&self, put: Put, body: &mut impl Source) -> Result<Written> {
+        self.put_annexed(put, Annex::default(), body).await
+    }
+
+    /// As [`Self::put`], of a version that brings more along. The body is stored as it is, whatever its transform.
+    /// An id that a version of the key has already fails the write as a condition does.
+    pub async fn put_annexed(
+        &self,
+        put: Put,
+        annex: Annex,
+        body: &mut impl Source,
+    ) -> Result<Written> {
         let look = async |home: Home<M, R>| {
             let (bucket, key, before) = home.look(&put.bucket, &put.key).await?;
             home.check_condition(home.place.set, &key, &before, &put.condition).await?;
@@ -29,16 +41,20 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let looked = self.at_home_to_write(&put.bucket, &put.key, look).await?;
         let (home, bucket, key, before) = looked;
         let versioning = bucket.versioning_of(&put.key);
+        if !annex.is_empty() {
+            self.require_upgraded(home.place.set, "a version with an annex")?;
+            check_annex(&annex, versioning)?;
+        }
         let replaced = replaced_bytes(versioning, before.live());
         let room = self.claim_room(bucket.quota(), put.size.saturating_sub(replaced)).await?;
 
         let operation = OperationId(self.runtime().random_u128());
-        let layout = self.layout(home.place, put.class, put.size, 0, &before)?;
+        let layout = self.layout(operation, home.place, put.class, put.size, 0, &before)?;
         let staged = match layout {
             Some(layout) => stage::stage(self, &key, operation, layout, body).await?,
             None => stage::stage_nothing(self, body).await?,
         };
-        let fields = self.version_fields(operation, &put, &staged);
+        let fields = Fields { annex, ..self.version_fields(operation, &put, &staged) };
         let condition = put.condition;
         let write = Write::staged(key, Record::encode(&fields), condition, &before, staged.copy);
         let write = write.in_bucket(versioning);
@@ -51,10 +67,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(Written { etag, version, name, checksums: staged.checksums, size })
     }
 
-    /// How the payload will be spread, given which drives answered a moment ago; `None` where there
+    /// How the one payload of `operation` will be spread, given which drives answered a moment ago; `None` where there
     /// is nothing to spread.
     pub(super) fn layout(
         &self,
+        operation: OperationId,
         place: Place,
         class: StorageClass,
         size: u64,
@@ -65,8 +82,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return Ok(None);
         }
         let spread = self.spread(place, class, seen.answered)?;
-        let payload = PayloadId(self.runtime().random_u128());
-        Ok(Some(layout::choose(payload, size, part, spread)))
+        Ok(Some(layout::choose(layout::payload_of(operation), size, part, spread)))
     }
 
     fn version_fields(&self, operation: OperationId, put: &Put, staged: &Staged) -> Fields {

@@ -262,6 +262,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.core.maps.borrow()[usize::from(set.0)].generation
     }
 
+    /// Fails while there may be a node that could not read `what`, were it stored on the set.
+    pub(super) fn require_upgraded(&self, set: SetIndex, what: &'static str) -> super::Result<()> {
+        match self.generation(set) {
+            0 => Err(super::Error::NotUpgraded { what }),
+            _ => Ok(()),
+        }
+    }
+
     /// The epoch of the set's map.
     pub(super) fn epoch(&self, set: SetIndex) -> Epoch {
         self.core.maps.borrow()[usize::from(set.0)].epoch

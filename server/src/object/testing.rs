@@ -134,6 +134,14 @@ impl TestStore {
         let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
         Self { simulation, runtime, mailbox, store }
     }
+
+    /// As it is once every node is known to run this release.
+    pub(crate) fn upgraded(self) -> Self {
+        let store = self.store.clone();
+        let begin = async move { store.begin_generations(SetIndex(0)).await };
+        self.simulation.block_on(&self.runtime, begin).expect("all drives answer");
+        self
+    }
 }
 
 async fn form(runtime: &SimRuntime, disk: &SimDisk, position: u8, map: &SetMap) -> TestDrive {

@@ -5,10 +5,12 @@
 //! object's on the same set, whose slot (s, 1) is by definition the record that was decided in slot s
 //! of the object's key.
 
+mod anew;
+pub(super) mod annex;
 pub(super) mod archive;
 pub(super) mod version_list;
 
-use basalt_engine::record::{Kind, Lineage, Record};
+use basalt_engine::record::{GivenId, Kind, Lineage, Record};
 use basalt_engine::request::Certificate;
 use basalt_engine::units::{Key, Keyspace, OperationId, Slot, VersionId};
 use basalt_net::reader::Head;
@@ -22,31 +24,29 @@ pub enum VersionName {
     /// The version that was written while none got an id.
     Null,
     Id {
-        /// In which the version was first decided.
+        /// In which the version was first decided: here, or in the deployment that it came from.
         slot: Slot,
         version: VersionId,
     },
+    /// An id as other stores make them.
+    Foreign(GivenId),
 }
 
 /// Bytes of an id before it becomes text.
 const ID_BYTES: usize = 24;
 
 impl VersionName {
-    /// The version that `text` names; `None` if it can be no name. Clients that come from elsewhere may still
-    /// name a version as it was named there: it is none here, since nothing is decided in the slot before the
-    /// first.
+    /// The version that `text` names; `None` if it can be no name.
     pub fn parse(text: &str) -> Option<Self> {
         if text == "null" {
             return Some(Self::Null);
         }
-        if let Some(id) = uuid(text) {
-            return Some(Self::Id { slot: Slot::default(), version: VersionId(id) });
-        }
         let decoded =
             BASE64.decode(text).ok().and_then(|bytes| <[u8; ID_BYTES]>::try_from(bytes).ok());
         let Some(bytes) = decoded else {
-            let nothing = Self::Id { slot: Slot::default(), version: VersionId(0) };
-            return is_of_elsewhere(text).then_some(nothing);
+            return GivenId::new(text.as_bytes())
+                .filter(|_| is_of_elsewhere(text))
+                .map(Self::Foreign);
         };
         let mut bytes = &bytes[..];
         let slot = Slot { generation: bytes.get_u32(), sequence: bytes.get_u32() };
@@ -54,16 +54,14 @@ impl VersionName {
     }
 }
 
-/// The number that is written as a UUID.
-fn uuid(text: &str) -> Option<u128> {
+fn is_uuid(text: &str) -> bool {
     let groups: Vec<&str> = text.split('-').collect();
     let lengths: Vec<usize> = groups.iter().map(|group| group.len()).collect();
     let digits = groups.concat();
-    let is_uuid = lengths == [8, 4, 4, 4, 12] && digits.bytes().all(|b| b.is_ascii_hexdigit());
-    is_uuid.then(|| u128::from_str_radix(&digits, 16).expect("32 digits"))
+    lengths == [8, 4, 4, 4, 12] && digits.bytes().all(|b| b.is_ascii_hexdigit())
 }
 
-/// Whether it has the form of S3's own names (32 letters, digits, dots, dashes and underscores) or is a ULID.
+/// Whether it has the form of S3's own names (32 letters, digits, dots, dashes and underscores) or is a ULID or a UUID.
 fn is_of_elsewhere(text: &str) -> bool {
     let in_ulid =
         |byte: u8| (byte.is_ascii_digit() || byte.is_ascii_uppercase()) && !b"ILOU".contains(&byte);
@@ -71,13 +69,17 @@ fn is_of_elsewhere(text: &str) -> bool {
     match text.len() {
         26 => text.bytes().all(in_ulid),
         32 => text.bytes().all(of_s3),
-        _ => false,
+        _ => is_uuid(text),
     }
 }
 
 impl std::fmt::Display for VersionName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self::Id { slot, version } = self else { return f.write_str("null") };
+        let (slot, version) = match self {
+            Self::Null => return f.write_str("null"),
+            Self::Foreign(id) => return f.write_str(id.as_str()),
+            Self::Id { slot, version } => (slot, version),
+        };
         let mut bytes = Vec::with_capacity(ID_BYTES);
         bytes.put_u32(slot.generation);
         bytes.put_u32(slot.sequence);
@@ -106,7 +108,10 @@ impl Which {
     pub(super) fn name(self, record: &Record) -> VersionName {
         match self {
             Self::Null => VersionName::Null,
-            Self::Of(slot) => VersionName::Id { slot, version: record.version() },
+            Self::Of(slot) => {
+                let given = record.annex().given_id.and_then(|id| VersionName::parse(id.as_str()));
+                given.unwrap_or(VersionName::Id { slot, version: record.version() })
+            }
         }
     }
 

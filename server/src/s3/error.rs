@@ -297,6 +297,10 @@ impl From<object::Error> for Failure {
             E::Unavailable { .. } | E::Unreadable { .. } | E::Lost { .. } => {
                 with_text(Code::ServiceUnavailable)
             }
+            E::NotUpgraded { .. } => with_text(Code::ServiceUnavailable),
+            E::Transformed { .. } => with_text(Code::NotImplemented),
+            E::Protected { .. } => with_text(Code::AccessDenied),
+            E::InvalidAnnex(_) => with_text(Code::InvalidRequest),
             E::Full { .. } => with_text(Code::StorageFull),
             E::Unknown { .. } => Failure::new(
                 Code::ServiceUnavailable,

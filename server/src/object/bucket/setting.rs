@@ -74,7 +74,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let place = setting_place();
         let operation = OperationId(self.runtime().random_u128());
         let size = value.len() as u64;
-        let layout = self.layout(place, StorageClass::Standard, size, 0, before)?;
+        let layout = self.layout(operation, place, StorageClass::Standard, size, 0, before)?;
         let mut body = stage::Whole::new(value);
         let staged = match layout {
             Some(layout) => stage::stage(self, &key, operation, layout, &mut body).await?,

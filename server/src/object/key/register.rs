@@ -299,8 +299,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 return Err(Error::Moved);
             }
             self.check_condition(set, key, &read, &condition).await?;
+            let mut lineage = lineage_after(versioning, read.head());
+            if let (Some(id), Some(lineage)) = (record.annex().given_id, &mut lineage) {
+                Box::pin(self.check_unused(set, key, &read, id)).await?;
+                lineage.has_given_ids = true;
+            }
             self.make_way(set, key, read.head(), is_null).await?;
-            let lineage = lineage_after(versioning, read.head());
             let kind = match record.kind() {
                 Kind::Tombstone => Kind::Marker,
                 kind => kind,

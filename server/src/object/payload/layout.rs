@@ -4,7 +4,7 @@
 use basalt_engine::codec;
 use basalt_engine::record::{COPY_BYTES_MAX, Layout};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, PayloadId, SET_DRIVES_MAX, SetIndex};
+use basalt_engine::units::{DriveIndex, OperationId, PayloadId, SET_DRIVES_MAX, SetIndex};
 
 /// What the choice depends on.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +73,11 @@ fn order(spread: Spread, shards: u8) -> [u8; SET_DRIVES_MAX] {
 /// The shard number that checksums are bound to: all whole copies are identical.
 pub(in crate::object) fn checksum_shard(layout: &Layout, index: usize) -> usize {
     if layout.codec == codec::COPIES { 0 } else { index }
+}
+
+/// The id of the one payload that an operation stages. Drives store an id that is so near in a byte.
+pub(in crate::object) fn payload_of(operation: OperationId) -> PayloadId {
+    PayloadId(operation.0 ^ 1)
 }
 
 #[cfg(test)]

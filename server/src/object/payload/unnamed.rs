@@ -104,7 +104,8 @@ mod tests {
             let place = store.place("bucket", b"key");
             let (set, key) = (place.set, Key::new(Keyspace::Objects, bucket, b"key"));
             let before = store.read_key(set, &key).await.expect("all is well");
-            let layout = store.layout(place, StorageClass::Standard, BYTES as u64, 0, &before);
+            let layout =
+                store.layout(OPERATION, place, StorageClass::Standard, BYTES as u64, 0, &before);
             let layout = layout.expect("all drives are there").expect("it is not empty");
             let mut body = Whole::new(Bytes::from(vec![1; BYTES]));
             let staged = stage::stage(&store, &key, OPERATION, layout.clone(), &mut body).await;

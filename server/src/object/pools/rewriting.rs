@@ -189,7 +189,7 @@ impl<M: Mailbox, R: Runtime> Rewriting<'_, M, R> {
         body: &mut impl Source,
     ) -> Result<Staged> {
         let class = StorageClass::from_stored(self.record.class());
-        let layout = self.store.layout(self.place, class, bytes, part, self.before)?;
+        let layout = self.store.layout(operation, self.place, class, bytes, part, self.before)?;
         let layout = layout.expect("a payload is not empty");
         stage::stage(self.store, key, operation, layout, body).await
     }

@@ -20,8 +20,8 @@ use futures_util::future::join_all;
 use super::shown::{Part, Shown};
 use super::{State, Upload, UploadPlace, id_text, new_id};
 use crate::object::api::{
-    Checksum, Claims, Condition, NewUpload, PartName, Source, StorageClass, UploadInfo, Versioning,
-    Written,
+    Algorithm, Checksum, Claims, Condition, NewUpload, PartName, Source, StorageClass, UploadInfo,
+    Versioning, Written,
 };
 use crate::object::bucket::quota::replaced_bytes;
 use crate::object::error::{Error, Result};
@@ -64,6 +64,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let (store, names) = self.upload_place(bucket, key, id).await?;
         let attributes = encode_metadata(&new.metadata, &new.tags);
         let (class, checksum) = (new.class, new.checksum);
+        if checksum.is_some_and(|checksum| checksum.algorithm > Algorithm::Sha256) {
+            store.require_upgraded(names.place.set, "an upload with that checksum")?;
+        }
         let upload = Upload { state: State::Open, class, checksum, attributes };
         let record = store.system_record(upload.encode());
         let absent = store.read_key(names.place.set, &names.upload).await?;
@@ -97,7 +100,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let before = store.read_key(names.place.set, &part).await?;
         let operation = OperationId(store.runtime().random_u128());
         let part_number = u16::try_from(number).expect("checked above");
-        let layout = store.layout(names.place, upload.class, size, part_number, &before)?;
+        let layout =
+            store.layout(operation, names.place, upload.class, size, part_number, &before)?;
         let staged = match layout {
             Some(layout) => stage::stage(&store, &part, operation, layout, body).await?,
             None => stage::stage_nothing(&store, body).await?,
@@ -494,7 +498,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     ) -> Result<Layout> {
         let seen = self.read_key(names.place.set, &names.object).await?;
         let class = StorageClass::Standard;
-        let layout = self.layout(names.place, class, bytes.len() as u64, 0, &seen)?;
+        let layout = self.layout(operation, names.place, class, bytes.len() as u64, 0, &seen)?;
         let layout = layout.expect("a manifest is not empty");
         assert!(!layout.is_co_staged(), "a manifest is long enough");
         let mut body = stage::Whole::new(bytes);

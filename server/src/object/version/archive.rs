@@ -6,7 +6,9 @@
 //! else to do. The head of the object's key comes first in every question: a version goes from there to
 //! its archive and never back.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use basalt_engine::record::{Kind, Lineage, Record};
 use basalt_engine::seam::Runtime;
@@ -16,6 +18,7 @@ use basalt_net::reader::Head;
 use basalt_net::update::Wish;
 use bytes::Bytes;
 
+use super::annex::check_removal;
 use super::{
     Removal, VersionName, Which, archive_slot, archived_in, archives_of, has_given_ids, is_null,
     must_be_kept,
@@ -148,10 +151,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return Ok(None);
         }
         let which = match name {
-            VersionName::Null => Which::Null,
-            VersionName::Id { slot: of, .. } if of < *slot => Which::Of(of),
-            VersionName::Id { .. } => return Ok(None),
+            VersionName::Null => Some(Which::Null),
+            _ if has_given_ids(head) => Box::pin(self.archive_named(set, key, name)).await?,
+            VersionName::Id { slot: of, .. } => Some(Which::Of(of)),
+            VersionName::Foreign(_) => None,
         };
+        // What came after the head that was read is not there yet.
+        let is_older = |which: &Which| !matches!(which, Which::Of(of) if of >= slot);
+        let Some(which) = which.filter(is_older) else { return Ok(None) };
         let is_removed = Removal::of(head).is_some_and(|removal| removal.which == which);
         let is_replaced = which == Which::Null && head.kind().is_version() && is_null(head);
         if is_removed || is_replaced {
@@ -165,6 +172,32 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 None => Ok(None),
             },
         }
+    }
+
+    /// Which archive of a key with given ids has the version of that name. An id that was made here tells it; for
+    /// any other the archives are gone through.
+    pub(super) async fn archive_named(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        name: VersionName,
+    ) -> Result<Option<Which>> {
+        if let VersionName::Id { slot, version } = name
+            && let Some(there) = self.archived_version(set, key, Which::Of(slot), false).await?
+            && there.record.version() == version
+        {
+            return Ok(Some(there.which));
+        }
+        self.take_over_all(set, &archives_of(key)).await?;
+        let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
+        while let Some((archive, _, record)) = archives.next_slot(self).await? {
+            if let Some((_, which)) = archived_in(&archive)
+                && which.name(&record) == name
+            {
+                return Ok(Some(which));
+            }
+        }
+        Ok(None)
     }
 
     /// The head of the key, if it is another one than when it was `read`: what was not found in an archive
@@ -327,6 +360,18 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// the same slot of the object's key as `at`, or an older one. A null version that came later is
     /// another one.
     async fn end(&self, set: SetIndex, archive: &Key, read: &KeyRead, at: Slot) -> Result<()> {
+        self.end_if(set, archive, read, at, |_| true).await
+    }
+
+    /// As [`Self::end`], where the version `may_end` as it is described last.
+    async fn end_if(
+        &self,
+        set: SetIndex,
+        archive: &Key,
+        read: &KeyRead,
+        at: Slot,
+        may_end: impl Fn(&Record) -> bool + 'static,
+    ) -> Result<()> {
         let taken_over;
         let read = match read.is_elsewhere {
             true => {
@@ -341,7 +386,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if !read.head().is_some_and(is_it) {
             return Ok(());
         }
-        let wish = move |head: Option<&Head>| match head.is_some_and(is_it) {
+        let wish = move |head: Option<&Head>| match head
+            .is_some_and(|head| is_it(head) && may_end(&head.1))
+        {
             true => Wish::Write,
             false => Wish::Nothing,
         };
@@ -370,7 +417,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.write_after(set, &archive, self.tombstone(), read.found().clone(), wish).await
     }
 
-    /// Ends a version in its archive, if it is alive there as it was read.
+    /// Ends a version in its archive, if it is alive there as it was read. Fails where it is protected by then.
     pub(in crate::object) async fn end_archived(
         &self,
         set: SetIndex,
@@ -379,7 +426,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     ) -> Result<()> {
         let read = version.archived.as_ref().expect("the version is archived");
         let (at, _) = read.head().expect("it was read there");
-        self.end(set, &version.which.archive(key), read, *at).await
+        // The record that the tombstone would follow counts, not the one that was read.
+        let (now_ms, refusal) = (self.runtime().wall().0, Rc::new(RefCell::new(Ok(()))));
+        let refused = Rc::clone(&refusal);
+        let may_end = move |record: &Record| {
+            *refused.borrow_mut() = check_removal(record, now_ms);
+            refused.borrow().is_ok()
+        };
+        self.end_if(set, &version.which.archive(key), read, *at, may_end).await?;
+        refusal.replace(Ok(()))
     }
 
     /// Where the head of the key says that nothing is current and no version is left, it becomes a

@@ -19,7 +19,10 @@ use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
 use bytes::Bytes;
 
-use super::{Removal, VersionName, Which, archive_slot, archived_in, archives_of, is_null};
+use super::archive::Version;
+use super::{
+    Removal, VersionName, Which, archive_slot, archived_in, archives_of, has_given_ids, is_null,
+};
 use crate::object::api::{ListVersions, ListedVersion, VersionListing, VersionsFrom};
 use crate::object::error::Result;
 use crate::object::key::head::KeyRead;
@@ -253,7 +256,7 @@ impl Walk {
     }
 
     /// Begins behind a version of `key`. It may be gone by now, with its key: who deletes what is listed
-    /// goes on like that. Where the null version is gone nobody can tell what stood behind it, so all
+    /// goes on like that. Where the null version is gone, or one with a foreign id, nobody can tell what stood behind it, so all
     /// of the key is told.
     async fn go_on_within<M: Mailbox, R: Runtime>(
         &mut self,
@@ -268,8 +271,15 @@ impl Walk {
             None => None,
         };
         let null = null.and_then(|null| Some((null.archived?.slot(), null.record)));
+        let named = match Version::of_head(&read).filter(|head| head.name() == version) {
+            Some(head) => Some(head.which),
+            None if has_given_ids(&head.1) => store.archive_named(self.set, &key, version).await?,
+            None => None,
+        };
         let below = match version {
+            _ if let Some(Which::Of(slot)) = named => Some(slot),
             VersionName::Id { slot, .. } => Some(slot),
+            VersionName::Foreign(_) => (!has_given_ids(&head.1)).then(Slot::default),
             VersionName::Null if head.1.kind().is_version() && is_null(&head.1) => Some(head.0),
             VersionName::Null => null
                 .as_ref()

@@ -92,7 +92,8 @@ impl World {
     /// As an operator sets it up who changes these settings.
     pub(crate) fn set_up(seed: u64, are_public: bool, change: impl FnOnce(&mut Settings)) -> Self {
         let now_ms = i64::try_from(NOW_MS).expect("in range");
-        let TestStore { simulation, runtime, mailbox, store } = TestStore::new(seed, now_ms);
+        let TestStore { simulation, runtime, mailbox, store } =
+            TestStore::new(seed, now_ms).upgraded();
         let mut settings = Settings {
             credentials: Credentials::new(ACCESS, SECRET),
             basis: Arc::new(Basis::new(vec![usize::from(DRIVES)], Environment::of(&[]))),

@@ -1,0 +1,160 @@
+//! The annex of a version at work: what it may be given, what keeps it from being removed, and how that changes.
+//! `docs/protocol.md`, "Versions", has the reasons.
+//!
+//! Invariants: only a version with an id is protected or given an id, so no write ever replaces one. A version whose
+//! protection was acknowledged is not removed while that lasts.
+
+use basalt_engine::record::{
+    Annex, Fields, GivenId, Kind, Pending, Protection, Record, RetentionMode, WRAPPED_KEY_BYTES_MAX,
+};
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+
+use super::VersionName;
+use super::anew::ATTEMPTS;
+use crate::object::api::Versioning;
+use crate::object::error::{Error, Result};
+use crate::object::home::Home;
+use crate::object::key::head::KeyRead;
+use crate::object::key::register::Write;
+use crate::object::store::Store;
+
+const NEEDS_AN_ID: Error = Error::InvalidAnnex(
+    "only what is written while versioning is enabled is protected or given an id",
+);
+const RETAINED: Error = Error::Protected { by: "a retention that is not over" };
+const HELD: Error = Error::Protected { by: "a legal hold" };
+
+/// Fails unless a version that is written under that versioning may have the annex.
+pub(in crate::object) fn check_annex(annex: &Annex, versioning: Versioning) -> Result<()> {
+    if annex.wrapped_key.len() > WRAPPED_KEY_BYTES_MAX {
+        return Err(Error::InvalidAnnex("the wrapped key is too long"));
+    }
+    let name = annex.given_id.map(name_of).transpose()?;
+    let needs_an_id = name.is_some() || annex.protection != Protection::default();
+    if needs_an_id && versioning != Versioning::Enabled { Err(NEEDS_AN_ID) } else { Ok(()) }
+}
+
+fn name_of(id: GivenId) -> Result<VersionName> {
+    let name = VersionName::parse(id.as_str()).filter(|name| *name != VersionName::Null);
+    name.ok_or(Error::InvalidAnnex("the given id is neither a UUID, nor a ULID, nor one of S3"))
+}
+
+/// Fails while the version is protected.
+pub(in crate::object) fn check_removal(record: &Record, now_ms: u64) -> Result<()> {
+    match record.annex().protection {
+        Protection { is_held: true, .. } => Err(HELD),
+        Protection { retention: Some(retention), .. } if now_ms < retention.until_ms => {
+            Err(RETAINED)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Fails where a retention that binds would become shorter or less strict.
+fn check_change(from: Protection, to: Protection, may_govern: bool, now_ms: u64) -> Result<()> {
+    let Some(from) = from.retention.filter(|from| now_ms < from.until_ms) else { return Ok(()) };
+    let is_kept =
+        to.retention.is_some_and(|to| to.until_ms >= from.until_ms && to.mode >= from.mode);
+    if is_kept || (may_govern && from.mode == RetentionMode::Governance) {
+        Ok(())
+    } else {
+        Err(RETAINED)
+    }
+}
+
+impl<M: Mailbox, R: Runtime> Store<M, R> {
+    /// The annex of the key's object, or of that version of it.
+    pub async fn annex(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: Option<VersionName>,
+    ) -> Result<Annex> {
+        Ok(self.object(bucket, key, name, false).await?.record.annex())
+    }
+
+    /// Changes what protects a version. Who `may_govern` may shorten a retention in governance mode.
+    pub async fn protect(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        may_govern: bool,
+        change: impl Fn(Protection) -> Protection,
+    ) -> Result<()> {
+        if name == VersionName::Null {
+            return Err(NEEDS_AN_ID);
+        }
+        let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
+        let protect = async |home: Home<M, R>| {
+            let change = |fields: &mut Fields| {
+                home.require_upgraded(home.place.set, "the protection of a version")?;
+                let from = fields.annex.protection;
+                fields.annex.protection = change(from);
+                check_change(from, fields.annex.protection, may_govern, self.runtime().wall().0)
+            };
+            home.describe_anew(&object, true, Some(name), change).await?;
+            home.fence_removals(home.place.set, &object, name).await
+        };
+        self.at_home_to_write(bucket, key, protect).await
+    }
+
+    /// Says that something is not pending any more of a version.
+    pub async fn end_pending(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        done: Pending,
+    ) -> Result<()> {
+        let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
+        let change = |fields: &mut Fields| {
+            fields.annex.pending = fields.annex.pending.without(done);
+            Ok(())
+        };
+        let end =
+            async |home: Home<M, R>| home.describe_anew(&object, true, Some(name), change).await;
+        self.at_home_to_write(bucket, key, end).await.map(drop)
+    }
+
+    /// Fails if the key whose head was `read` has a version of that id.
+    pub(in crate::object) async fn check_unused(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        id: GivenId,
+    ) -> Result<()> {
+        match self.version_named(set, key, read, name_of(id)?, false).await? {
+            Some(_) => Err(Error::PreconditionFailed),
+            None => Ok(()),
+        }
+    }
+
+    /// Succeeds once no removal of the version that was weighed before this call can be decided any more. One that
+    /// is archived and current is removed in the slot after the key's head, not in its archive: that slot is taken.
+    async fn fence_removals(&self, set: SetIndex, key: &Key, name: VersionName) -> Result<()> {
+        for _ in 0..ATTEMPTS {
+            let read = self.read_key(set, key).await?;
+            self.version_named(set, key, &read, name, false).await?.ok_or(Error::NoSuchVersion)?;
+            let Some((_, head)) = read.head().filter(|(_, head)| head.kind() == Kind::Removed)
+            else {
+                return Ok(());
+            };
+            self.make_way(set, key, read.head(), false).await?;
+            let operation = OperationId(self.runtime().random_u128());
+            let again = Record::encode(&Fields { operation, ..head.fields() });
+            match self.write_key(set, Write::shared(key.clone(), again, &read)).await {
+                Err(Error::Busy) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(Error::Busy)
+    }
+}
+
+#[cfg(test)]
+mod tests;
