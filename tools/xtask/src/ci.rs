@@ -98,6 +98,7 @@ fn steps() -> Result<Vec<Step>> {
     steps.push(Step::new("clients", &format!("{tool} clients --short")));
     steps.push(Step::new("chaos", &format!("{tool} chaos --short")));
     steps.push(Step::new("chaos-of-nodes", &format!("{tool} chaos --nodes --short")));
+    steps.push(Step::new("upgrade", &format!("{tool} upgrade")));
     Ok(steps)
 }
 

@@ -1,4 +1,4 @@
-//! The one tool of the project: `cargo xtask ci | clients | chaos | fuzz | sim | images | bench`.
+//! The one tool of the project: `cargo xtask ci | clients | chaos | upgrade | fuzz | sim | images | bench`.
 //!
 //! It drives the server from outside only: command line, S3, health endpoints, log lines, signals.
 //! So it depends on none of the project's crates, and judges any server of the same command line.
@@ -23,6 +23,7 @@ mod random;
 mod s3;
 mod server;
 mod sim;
+mod upgrade;
 mod verdict;
 
 use std::process::ExitCode;
@@ -44,6 +45,8 @@ enum Task {
     Clients(clients::Options),
     /// Lose drives and kill the server under load; nothing acknowledged may be lost
     Chaos(chaos::Options),
+    /// Replace nodes of the released server by this one under load; no request may fail
+    Upgrade(upgrade::Options),
     /// Give the server's parsers and its evaluator of policies inputs that nobody would write
     Fuzz(fuzz::Options),
     /// Run many seeds of the simulation, on all cores
@@ -59,6 +62,7 @@ fn main() -> ExitCode {
         Task::Ci(options) => ci::run(&options),
         Task::Clients(options) => clients::run(&options),
         Task::Chaos(options) => chaos::run(&options),
+        Task::Upgrade(options) => upgrade::run(&options),
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Sim(options) => sim::run(&options),
         Task::Images(options) => images::run(&options),

@@ -1,0 +1,205 @@
+//! `cargo xtask upgrade`: four nodes of the released server are replaced by this one under load, first to last, as
+//! docs/operations.md tells operators to. No request may fail, and nothing may be lost or come back.
+//!
+//! The story goes on when the writers have done all kinds of work in the state that it has reached, not after a time.
+
+mod load;
+mod released;
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+
+use self::load::{Balancer, PLAIN, ROUND, VERSIONED, Writer};
+use crate::chaos::Ground;
+use crate::fleet::{Fleet, Shape};
+use crate::s3::Request;
+use crate::verdict::Verdict;
+use crate::{command, random, server};
+
+const SHAPE: Shape = Shape { nodes: 4, drives: 1, parity: 2 };
+const WRITERS: usize = 3;
+/// What takes longer hangs.
+const LIMIT: Duration = Duration::from_secs(180);
+
+#[derive(Args)]
+pub(crate) struct Options {
+    /// The server to upgrade to; by default it is built from this repository
+    #[arg(long, value_name = "PROGRAM")]
+    server: Option<PathBuf>,
+    /// The server to upgrade from; by default it is built from the history of this repository
+    #[arg(long, value_name = "PROGRAM")]
+    released: Option<PathBuf>,
+    /// Of what the writers choose
+    #[arg(long)]
+    seed: Option<u64>,
+}
+
+pub(crate) fn run(options: &Options) -> Result<Verdict> {
+    let new = server::program(options.server.as_deref())?;
+    let old = options.released.clone().map_or_else(released::program, Ok)?;
+    let seed = options.seed.unwrap_or_else(random::fresh_seed);
+    println!("seed {seed}");
+    fs::create_dir_all(command::target()).context("the folder for scratch")?;
+    let mut folder = tempfile::Builder::new().prefix("upgrade-").tempdir_in(command::target())?;
+    let mut fleet = Fleet::new(&old, folder.path(), SHAPE, Ground::prepare(SHAPE.nodes)?)?;
+    let mut verdict = Verdict::default();
+    verdict.check("an upgrade under load", upgrade(&mut fleet, &old, &new, seed));
+    if verdict.is_success() {
+        verdict.check("the released server refuses the new format", refusal(&mut fleet, &old));
+    }
+    if !verdict.is_success() {
+        folder.disable_cleanup(true);
+        println!(
+            "logs are in {}; again: cargo xtask upgrade --seed {seed}",
+            folder.path().display()
+        );
+    }
+    println!("{verdict}");
+    Ok(verdict)
+}
+
+fn upgrade(fleet: &mut Fleet, old: &Path, new: &Path, seed: u64) -> Result<String> {
+    start_all(fleet)?;
+    let balancer = Balancer::new(&fleet.launches);
+    for bucket in [PLAIN, VERSIONED] {
+        balancer.call(0, Request::new("PUT", bucket, ""), 200)?;
+    }
+    let enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    balancer.call(
+        0,
+        Request::new("PUT", VERSIONED, "").query(&[("versioning", "")]).body(enabled),
+        200,
+    )?;
+
+    let mut writers: Vec<Writer<'_>> =
+        (0..WRITERS as u64).map(|number| Writer::new(&balancer, seed, number)).collect();
+    let story = &Story { balancer: &balancer, steps: Default::default(), is_over: false.into() };
+    thread::scope(|scope| {
+        let writing = writers.iter_mut().zip(&story.steps);
+        let writing: Vec<_> = writing
+            .map(|(writer, steps)| scope.spawn(move || story.write(writer, steps)))
+            .collect();
+        let told = story.tell(fleet, old, new);
+        story.is_over.store(true, SeqCst);
+        writing
+            .into_iter()
+            .try_for_each(|writer| writer.join().expect("it did not panic"))
+            .and(told)
+    })?;
+    let requests: u64 = writers.iter().map(|writer| writer.requests).sum();
+
+    fleet.settle(LIMIT)?;
+    writers.iter_mut().try_for_each(Writer::read_everything)?;
+    fleet.kill(fleet.nodes())?;
+    start_all(fleet)?;
+    writers.iter_mut().try_for_each(Writer::read_everything).context("after a restart")?;
+    Ok(format!("{requests} requests, none failed"))
+}
+
+fn start_all(fleet: &mut Fleet) -> Result<()> {
+    fleet.start(fleet.nodes())?;
+    fleet.await_ready(LIMIT)?;
+    fleet.await_whole(LIMIT).map(drop)
+}
+
+/// What the operator and the writers share.
+struct Story<'a> {
+    balancer: &'a Balancer,
+    /// Those that each writer has done.
+    steps: [AtomicU64; WRITERS],
+    is_over: AtomicBool,
+}
+
+impl Story<'_> {
+    fn write(&self, writer: &mut Writer<'_>, steps: &AtomicU64) -> Result<()> {
+        while !self.is_over.load(SeqCst) {
+            writer.step(steps.load(SeqCst)).inspect_err(|_| self.is_over.store(true, SeqCst))?;
+            steps.fetch_add(1, SeqCst);
+        }
+        Ok(())
+    }
+
+    fn tell(&self, fleet: &mut Fleet, old: &Path, new: &Path) -> Result<()> {
+        self.await_round()?;
+        for (node, program) in [(0, new), (1, new), (0, old), (0, new), (2, new), (3, new)] {
+            let name = if program == old { "the released server" } else { "this one" };
+            println!("node {} goes over to {name}", node + 1);
+            let mut client = fleet.launches[node].client(LIMIT);
+            self.await_that("the node can be done without", || {
+                let answer = client.probe("/minio/health/cluster?maintenance=true");
+                Ok(answer.is_ok_and(|answer| answer.status == 200))
+            })?;
+            drop(client);
+            self.balancer.set_serving(node, false);
+            fleet.stop([node])?;
+            self.await_round()?;
+            ensure!(all_have_format(fleet, 1)?, "a drive left format 1 before the last node came");
+            fleet.launches[node].program = program.to_owned();
+            fleet.start([node])?;
+            fleet.await_ready(LIMIT)?;
+            self.balancer.set_serving(node, true);
+            fleet.await_whole(LIMIT)?;
+            self.await_round()?;
+        }
+        self.await_that("all drives have format 2", || all_have_format(fleet, 2))?;
+        self.await_round()?;
+        fleet.ensure_alive()
+    }
+
+    fn await_round(&self) -> Result<()> {
+        let goals = self.steps.each_ref().map(|steps| steps.load(SeqCst) + ROUND);
+        let are_reached =
+            || Ok(self.steps.iter().zip(goals).all(|(steps, goal)| steps.load(SeqCst) > goal));
+        self.await_that("the writers have done everything once more", are_reached)
+    }
+
+    fn await_that(&self, what: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
+        let start = Instant::now();
+        while !is_so()? {
+            ensure!(!self.is_over.load(SeqCst), "a writer has failed");
+            ensure!(start.elapsed() < LIMIT, "waited in vain until {what}");
+            thread::sleep(Duration::from_millis(50));
+        }
+        Ok(())
+    }
+}
+
+fn data_file(fleet: &Fleet, node: usize) -> PathBuf {
+    fleet.drive(node, 0).join("basalt.data")
+}
+
+/// By every copy of their superblocks (docs/format.md).
+fn all_have_format(fleet: &Fleet, format: u16) -> Result<bool> {
+    for node in fleet.nodes() {
+        let file = File::open(data_file(fleet, node))?;
+        for block in [0, 64, 128, 192] {
+            let mut stored = [0; 2];
+            file.read_exact_at(&mut stored, block * 4096 + 8)?;
+            if u16::from_le_bytes(stored) != format {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+/// A node goes back too late: it says why it cannot, ends, and has written nothing.
+fn refusal(fleet: &mut Fleet, old: &Path) -> Result<String> {
+    fleet.stop([0])?;
+    fleet.launches[0].program = old.to_owned();
+    let written = || fs::metadata(data_file(fleet, 0))?.modified();
+    let before = written()?;
+    let mut server = fleet.launches[0].start()?;
+    server.await_line(0, &["written-by-a-later-release"], LIMIT)?;
+    ensure!(!server.await_end(LIMIT)?.success(), "it ended as if all were well");
+    ensure!(written()? == before, "it wrote to the drive");
+    Ok(String::new())
+}

@@ -1,0 +1,83 @@
+//! The released server, built from the history of this repository.
+//!
+//! Its three crates are compiled as they were, without optimisation, and with the lists of dependencies of today: cargo
+//! then finds those built already. Nothing that today's build leaves in the same folder is overwritten, since crates
+//! and program go by the commit.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use crate::command;
+
+const COMMIT: &str = "6e64282";
+const CRATES: [&str; 3] = ["engine", "net", "server"];
+const LIMIT: Duration = Duration::from_secs(1800);
+
+pub(super) fn program() -> Result<PathBuf> {
+    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(command::target, PathBuf::from);
+    let target = std::path::absolute(target)?;
+    let name = format!("basalt-{COMMIT}");
+    let program = target.join("release").join(&name);
+    if program.is_file() {
+        return Ok(program);
+    }
+    println!("building the server of commit {COMMIT}");
+    let workspace = target.join("released");
+    unpack(&workspace.join(COMMIT))?;
+    write_manifests(&workspace, &name)?;
+    let mut build = command::cargo();
+    build.args(["build", "--quiet", "--release", "--bin", &name, "--target-dir"]).arg(&target);
+    command::output(build.arg("--manifest-path").arg(workspace.join("Cargo.toml")), LIMIT)?;
+    Ok(program)
+}
+
+fn unpack(into: &Path) -> Result<()> {
+    fs::create_dir_all(into).with_context(|| format!("creating {}", into.display()))?;
+    let archive = into.with_extension("tar");
+    let mut git = Command::new("git");
+    git.current_dir(command::repository()).args(["archive", "--output"]).arg(&archive);
+    command::output(git.arg(COMMIT).args(CRATES), LIMIT).with_context(|| {
+        format!(
+            "commit {COMMIT} is not in the history of this checkout. In a shallow clone run \
+             `git fetch --unshallow`; or name a server of that commit with --released"
+        )
+    })?;
+    command::output(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(into), LIMIT)?;
+    Ok(())
+}
+
+fn write_manifests(workspace: &Path, program: &str) -> Result<()> {
+    let today = command::repository();
+    let read = |folder: &Path| {
+        let path = folder.join("Cargo.toml");
+        fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))
+    };
+    let root = read(&today)?;
+    let members = format!("resolver = \"3\"\nmembers = [\"{COMMIT}/*\"]\n");
+    let root = root.replace(table(&root, "workspace")?, &members);
+    let mut root = root.replace("path = \"", &format!("path = \"{COMMIT}/"));
+    for name in CRATES {
+        root +=
+            &format!("\n[profile.release.package.basalt-{name}]\nopt-level = 0\ndebug = false\n");
+        let folder = workspace.join(COMMIT).join(name);
+        let (then, now) = (read(&folder)?, read(&today.join(name))?);
+        let manifest = then.replace(table(&then, "dependencies")?, table(&now, "dependencies")?);
+        let manifest = manifest.replace("name = \"basalt\"", &format!("name = \"{program}\""));
+        fs::write(folder.join("Cargo.toml"), manifest)?;
+    }
+    fs::write(workspace.join("Cargo.toml"), root)?;
+    fs::copy(today.join("Cargo.lock"), workspace.join("Cargo.lock"))?;
+    Ok(())
+}
+
+/// The lines of one table of a manifest.
+fn table<'a>(manifest: &'a str, name: &str) -> Result<&'a str> {
+    let (_, rest) = manifest
+        .split_once(&format!("[{name}]\n"))
+        .with_context(|| format!("a manifest without [{name}]"))?;
+    Ok(rest.split_once("\n[").map_or(rest, |(table, _)| table))
+}
