@@ -37,6 +37,11 @@ pub enum Error {
     Refused { path: PathBuf, reason: String, remedy: String },
     #[error("{path}: another process uses this drive. End it, or name other drives")]
     InUse { path: PathBuf },
+    #[error(
+        "the drive was written by a later release, in format {format}, and is left as it is. Start that \
+         release or a newer one on it"
+    )]
+    LaterFormat { format: u16 },
     #[error("{what} reached its limit of {limit}")]
     Limit { what: &'static str, limit: u64 },
 }
@@ -44,7 +49,7 @@ pub enum Error {
 impl Error {
     pub fn class(&self) -> Class {
         match self {
-            Self::Refused { .. } | Self::InUse { .. } => Class::Caller,
+            Self::Refused { .. } | Self::InUse { .. } | Self::LaterFormat { .. } => Class::Caller,
             Self::Unavailable { .. }
             | Self::Full { .. }
             | Self::PayloadMissing { .. }

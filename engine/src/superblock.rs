@@ -213,7 +213,8 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// Reads the four copies. A block that cannot be read counts as a copy that is not whole.
+    /// Reads the four copies. A block that cannot be read counts as a copy that is not whole. Fails where
+    /// any is of a later format: nobody here can tell what the others are worth then.
     pub async fn read<S: Storage>(storage: &S) -> Result<Self> {
         let mut copies = [None, None, None, None];
         let mut written = [false; 4];
@@ -222,6 +223,7 @@ impl Copies {
                 continue;
             }
             let (buffer, result) = storage.read(at, Buffer::zeroed(BlockCount(1))).await;
+            refuse_later_format(&buffer)?;
             written[copy] = result.is_err() || buffer.iter().any(|&byte| byte != 0);
             copies[copy] = result.ok().and_then(|()| Superblock::decode(&buffer, copy));
         }
@@ -250,6 +252,15 @@ impl Copies {
         let unfinished = self.copies[..2].iter().flatten().all(|copy| copy.forming);
         self.chosen().is_none() && unfinished && !self.written[2] && !self.written[3]
     }
+}
+
+/// Magic, format version and checksum stand where they do in every format to come.
+fn refuse_later_format(block: &[u8]) -> Result<()> {
+    let format = read_u16(block, 8);
+    let is_later = format > FORMAT
+        && &block[..8] == MAGIC
+        && read_u64(block, CRC_AT) == crc64(&block[..CRC_AT]);
+    if is_later { Err(Error::LaterFormat { format }) } else { Ok(()) }
 }
 
 /// Writes all copies, so that at every instant two equal ones stand.

@@ -96,7 +96,12 @@ fn ask(question: Question) -> Result<Answer, Refusal> {
     let answer = receiver.recv();
     running.join().map_err(|failure| refused(failure.to_string()))?;
     let answer = answer.map_err(|_| refused("the reader gave no answer".to_owned()))?;
-    answer.map_err(|error| refused(error.to_string()))
+    answer.map_err(|error| match error {
+        basalt_engine::Error::LaterFormat { .. } => {
+            Refusal::machine(what.clone(), error.to_string(), "inspect it with that release")
+        }
+        _ => refused(error.to_string()),
+    })
 }
 
 async fn read(runtime: &GlommioRuntime, question: &Question) -> basalt_engine::Result<Answer> {

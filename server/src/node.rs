@@ -23,6 +23,7 @@ mod lines;
 mod metrics;
 mod mounts;
 pub(crate) mod nodes;
+mod notice;
 pub mod orphans;
 pub(crate) mod overview;
 mod peering;

@@ -182,10 +182,11 @@ fn refusal_of(failure: StartFailure) -> Refusal {
 fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
     match refusal {
         FormationRefusal::NotAllBlank { occasion: Occasion::FirstStart, .. } => {
-            "make every drive available for the first start, and empty those that are to be new"
+            "see to that drive. If the drives were in use before, keep what they hold: this is taken for a \
+             first start only because none of them can be read"
         }
         FormationRefusal::NotAllBlank { occasion: Occasion::NewPool, .. } => {
-            "make an empty directory of every drive of the new pool, or start without the pool"
+            "name unused drives for the new pool, or start without the pool"
         }
         FormationRefusal::OtherSeat { .. } => {
             "leave the arguments that were there as they were, and name the drives of the new pool in \

@@ -17,6 +17,7 @@ use super::drives::{self, DATA_FILE, Drive, GIVEN_UP_FILE, SPACE_PERCENT, State}
 use super::formation::{Found, Identity};
 use super::host::Bay;
 use super::mounts;
+use super::notice;
 
 /// How long a killed process may take to let its files go.
 const DYING_PROCESS: Duration = Duration::from_secs(4);
@@ -102,6 +103,16 @@ impl Bay for DirectoryBay {
         self.place.path.display().to_string()
     }
 
+    fn warn_earlier_releases(&self) {
+        let (runtime, path) = (self.runtime.clone(), self.place.path.clone());
+        let drive = self.name();
+        self.runtime.spawn(async move {
+            if let Ok(Err(error)) = runtime.aside(move || notice::put_up(&path)).await {
+                tracing::warn!(drive, %error, "no file tells the first release that it cannot read this drive");
+            }
+        });
+    }
+
     async fn look(&self) -> Found {
         let (terms, was_mounted) = (self.place.terms, self.was_mounted.get());
         let look = move |path: &Path| {
@@ -143,7 +154,7 @@ impl Bay for DirectoryBay {
             None if copies.is_blank() => Found::Blank,
             None => Found::Unusable(format!(
                 "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
-                 Empty the directory to have the drive filled again from the others"
+                 To have the drive filled again from the others, move that file out of the directory"
             )),
         }
     }

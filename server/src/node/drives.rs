@@ -278,8 +278,8 @@ pub fn check_vacant(path: &Path) -> Result<(), Refusal> {
         State::Blank => Ok(()),
         _ => Err(refused(Fault::new(
             "a drive stands there",
-            "leave it as it is: if it can be used, the server does so. If it is to be given up, empty the \
-             directory first",
+            "leave it as it is: if it can be used, the server does so. If it is to be given up, move it \
+             aside first",
         ))),
     }
 }
@@ -343,7 +343,7 @@ fn contents(path: &Path) -> Result<State, Fault> {
         let kind = entry.file_type().map_err(|error| unreadable(&error))?;
         match name.as_str() {
             DATA_FILE if kind.is_file() => ours = true,
-            GIVEN_UP_FILE if kind.is_file() => {}
+            GIVEN_UP_FILE | super::notice::FILE if kind.is_file() => {}
             LOST_AND_FOUND => {}
             MINIO_DIRECTORY => return Err(minio_drive()),
             _ => foreign.push(name),
@@ -356,7 +356,10 @@ fn contents(path: &Path) -> Result<State, Fault> {
         };
         return Err(Fault::new(
             format!("it holds {first:?}{more}, which is not ours"),
-            "name an empty directory; if nothing in this one is needed, empty it first",
+            match ours {
+                true => "move that elsewhere, and leave basalt.data where it is: it is a drive",
+                false => "name an empty directory, or move what this one holds elsewhere",
+            },
         ));
     }
     if ours {

@@ -437,7 +437,7 @@ fn step((deployment, set, position): Seat, found: &Found, map: &SetMap) -> Step 
         Found::Blank => Step::Join,
         Found::Ours(identity) if identity.deployment != deployment => Step::Refuse(format!(
             "this drive belongs to deployment {}, and this one is {deployment}. Put the right drive \
-             here, or empty the directory to use it",
+             here, or move this one aside to have a new one filled in its place",
             identity.deployment
         )),
         Found::Ours(identity) if (identity.set, identity.position) != (set, position) => {

@@ -47,6 +47,8 @@ pub trait Bay: 'static {
     fn create(&self) -> impl Future<Output = Result<Self::Storage, Error>>;
     /// Whether the operator has said that the drive that stood here is gone for good.
     fn is_given_up(&self) -> impl Future<Output = bool>;
+    /// Leaves word that the drive has a format which they cannot read, where the place has room for that.
+    fn warn_earlier_releases(&self) {}
 }
 
 /// What a drive takes.
@@ -79,6 +81,8 @@ pub struct Host<B: Bay, R: Runtime> {
     comparing: Cell<bool>,
     /// A drive was open here since the node started.
     was_open: Cell<bool>,
+    /// Earlier releases were warned of the drive that is open.
+    has_warned: Cell<bool>,
     /// Since when this node has seen the place empty.
     empty_since: Cell<Option<Moment>>,
     /// The damaged drive that is read anew now and then.
@@ -116,6 +120,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             state,
             comparing: Cell::new(false),
             was_open: Cell::new(false),
+            has_warned: Cell::new(false),
             empty_since: Cell::new(None),
             read_again: RefCell::default(),
             to_salvage: Cell::default(),
@@ -152,8 +157,16 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             joining::install(&drive, map).await?;
         }
         self.was_open.set(true);
+        self.has_warned.set(false);
+        self.warn_earlier_releases(&drive);
         *self.state.borrow_mut() = State::Open(drive);
         Ok(())
+    }
+
+    fn warn_earlier_releases(&self, drive: &Drive<R, B::Storage>) {
+        if drive.map().generation > 0 && !self.has_warned.replace(true) {
+            self.bay.warn_earlier_releases();
+        }
     }
 
     /// The map that the open drive knows.
@@ -270,6 +283,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         patience: Duration,
         silences: &RefCell<Silences>,
     ) {
+        self.warn_earlier_releases(drive);
         match self.probe(drive, silences).await {
             Ok(()) if drive.damaged().is_some() => self.look_after_damaged(drive, store, patience),
             Ok(()) if self.is_candidate(drive) => {

@@ -468,9 +468,10 @@ impl ArchivedUsage {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
-            Error::Unavailable { .. } | Error::Refused { .. } | Error::InUse { .. } => {
-                Self::Unavailable
-            }
+            Error::Unavailable { .. }
+            | Error::Refused { .. }
+            | Error::InUse { .. }
+            | Error::LaterFormat { .. } => Self::Unavailable,
             Error::Io { at, errno, .. } => Self::Io { at: at.0, errno },
             Error::FlushFailed { errno } => Self::FlushFailed { errno },
             Error::Corrupt { at, .. } => Self::Corrupt { at: at.0 },
