@@ -10,14 +10,14 @@ use std::path::Path;
 
 use super::drives::DATA_FILE;
 
-pub const FILE: &str =
+pub(super) const FILE: &str =
     "basalt.data-is-needed.written-by-a-later-release.start-that-one.DO-NOT-EMPTY";
 
 const TEXT: &str = "All is well with this drive. It has a format that the first release of Basalt cannot read:\n\
     should that one be started here, it prints the name of this file and leaves the drive alone.\n";
 
 /// Puts it beside the data file in `directory`, if there is one.
-pub fn put_up(directory: &Path) -> io::Result<()> {
+pub(super) fn put_up(directory: &Path) -> io::Result<()> {
     let path = directory.join(FILE);
     if path.exists() || !directory.join(DATA_FILE).is_file() {
         return Ok(());

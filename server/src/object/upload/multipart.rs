@@ -64,12 +64,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let (store, names) = self.upload_place(bucket, key, id).await?;
         let attributes = encode_metadata(&new.metadata, &new.tags);
         let (class, checksum) = (new.class, new.checksum);
+        let absent = store.read_key(names.place.set, &names.upload).await?;
         if checksum.is_some_and(|checksum| checksum.algorithm > Algorithm::Sha256) {
             store.require_upgraded(names.place.set, "an upload with that checksum")?;
         }
         let upload = Upload { state: State::Open, class, checksum, attributes };
         let record = store.system_record(upload.encode());
-        let absent = store.read_key(names.place.set, &names.upload).await?;
         let write = Write::staged(names.upload, record, Condition::Absent, &absent, None);
         store.write_key(names.place.set, write).await?;
         Ok(id_text(id))

@@ -103,7 +103,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     /// Says that something is not pending any more of a version.
-    pub async fn end_pending(
+    pub async fn mark_done(
         &self,
         bucket: &str,
         key: &Bytes,

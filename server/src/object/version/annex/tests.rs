@@ -191,7 +191,7 @@ fn what_is_protected_outlasts_every_removal() {
                 store.delete(BUCKET, &Deletion::of(KEY.clone())).await.unwrap();
                 assert_eq!(store.delete_bucket_whole(BUCKET).await, Err(refusal));
                 settle_all(store).await;
-                free_orphans(store).await;
+                free_orphans(&store.for_records()).await;
                 assert_eq!(get(store, name).await.unwrap(), "kept");
                 match protection.is_held {
                     true => store
@@ -278,7 +278,7 @@ fn what_is_transformed_is_not_served_and_keeps_its_annex() {
             tag(store, name).await;
             assert_eq!(get(store, name).await, Err(Error::Transformed { transform }));
             plain(store).await;
-            store.end_pending(BUCKET, &KEY, name, Pending::EVENT).await.unwrap();
+            store.mark_done(BUCKET, &KEY, name, Pending::EVENT).await.unwrap();
             annex.pending = Pending::REPLICATION.with(Pending::EXPIRY);
             assert_eq!(store.annex(BUCKET, &KEY, Some(name)).await.unwrap(), annex);
             assert_eq!(get(store, name).await, Err(Error::Transformed { transform }));
