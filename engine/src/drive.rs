@@ -294,6 +294,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Err(Error::Corrupt { what: "the superblock", at: BlockIndex(0) })
     }
 
+    /// Whether it has format 1, and no map yet that brings it over.
+    pub fn keeps_former_format(&self) -> bool {
+        self.state.borrow().superblock.format == crate::format::FORMER_FORMAT
+            && self.map().generation == 0
+    }
+
     /// Whether nobody has written here but this drive: its superblock is the one that it wrote last.
     pub async fn is_untouched(&self) -> Result<bool> {
         let last = || self.state.borrow().superblock.sequence;

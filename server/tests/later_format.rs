@@ -1,6 +1,5 @@
 //! The built binary on drives that a later release has written: it says so, and changes nothing.
 
-#[expect(dead_code, reason = "other tests need the rest")]
 mod process;
 
 use std::fs::{self, File};
@@ -9,11 +8,10 @@ use std::path::Path;
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::superblock::COPIES;
-use process::{Running, refusal};
+use process::{Running, free_ports, refusal};
 
 const ROOT: [(&str, &str); 2] =
     [("MINIO_ROOT_USER", "operator"), ("MINIO_ROOT_PASSWORD", "a good secret")];
-const ARGUMENTS: [&str; 3] = ["--address", "127.0.0.1:0", "d{1...4}"];
 
 /// Gives the first `copies` of a superblock format 99, and nothing else that is known here.
 fn bring_forward(data_file: &Path, copies: usize) {
@@ -32,11 +30,13 @@ fn bring_forward(data_file: &Path, copies: usize) {
 fn drives_of_a_later_release_are_left_as_they_are() {
     let place = tempfile::tempdir().unwrap();
     let place = place.path();
+    let address = format!("127.0.0.1:{}", free_ports::<1>()[0]);
+    let arguments = ["--address", &address, "d{1...4}"];
     let files = [1, 2, 3, 4].map(|number| place.join(format!("d{number}/basalt.data")));
     let written = || files.each_ref().map(|file| fs::metadata(file).unwrap().modified().unwrap());
     let serve = || {
         let mut server =
-            Running::begin(place, &ARGUMENTS, &ROOT, File::create(place.join("log")).unwrap());
+            Running::begin(place, &arguments, &ROOT, File::create(place.join("log")).unwrap());
         server.await_serving();
         server.stop();
         fs::read_to_string(place.join("log")).unwrap()
@@ -55,7 +55,7 @@ fn drives_of_a_later_release_are_left_as_they_are() {
 
     files.iter().for_each(|file| bring_forward(file, 4));
     let before = written();
-    check(refusal(place, &[&["server", "--allow-buffered"], &ARGUMENTS[..]].concat(), &ROOT).1);
+    check(refusal(place, &[&["server", "--allow-buffered"], &arguments[..]].concat(), &ROOT).1);
     check(refusal(place, &["inspect", "d1"], &[]).1);
     assert!(refusal(place, &["replace", "d1"], &[]).1.contains("a drive stands there"));
     assert_eq!(written(), before);

@@ -164,7 +164,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     fn warn_earlier_releases(&self, drive: &Drive<R, B::Storage>) {
-        if drive.map().generation > 0 && !self.has_warned.replace(true) {
+        if !drive.keeps_former_format() && !self.has_warned.replace(true) {
             self.bay.warn_earlier_releases();
         }
     }
