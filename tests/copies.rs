@@ -17,7 +17,14 @@ use bytes::Bytes;
 
 fn ground(drives: usize) -> Ground {
     let (quorums, epoch) = (Quorums::of(drives), Epoch(1));
-    Ground { set: SetIndex(0), quorums, voting: DriveSet::all(drives), epoch, proposer: 7 }
+    Ground {
+        set: SetIndex(0),
+        quorums,
+        voting: DriveSet::all(drives),
+        epoch,
+        generation: 1,
+        proposer: 7,
+    }
 }
 
 fn key() -> Key {

@@ -156,6 +156,11 @@ impl KeyState {
         changed
     }
 
+    /// Whether the key may be purged here by who saw it spent on all drives, with no slot above `newest`.
+    pub fn may_be_purged(&self, newest: Slot) -> bool {
+        self.is_spent() && self.slots.last().is_some_and(|last| last.slot <= newest)
+    }
+
     /// A shard of the head's payload was lost here: it is no longer settled.
     pub fn unsettle(&mut self) -> bool {
         let settled = self.slots.iter_mut().filter(|state| state.settled);
@@ -318,7 +323,7 @@ impl KeyState {
     }
 
     /// Learns from the proof that comes with a request for `slot`: its predecessor is decided, or the
-    /// key is absent and `slot` is a first one.
+    /// key is absent and `slot` is a first one. A log that has ended may go on in the first slot of a later generation.
     fn take_base(&mut self, slot: Slot, base: Option<Certificate>) -> Result<(), Refusal> {
         let Some(base) = base else {
             return if slot == Slot::first(slot.generation) {
@@ -329,7 +334,8 @@ impl KeyState {
         };
         let other =
             |state: &SlotState| state.slot == base.slot && state.certified && !state.holds(base);
-        if base.slot.next() != slot || self.slots.iter().any(other) {
+        let begins_anew = slot == Slot::first(slot.generation) && base.slot < slot;
+        if !(base.slot.next() == slot || begins_anew) || self.slots.iter().any(other) {
             return Err(Refusal::BaseUnknown);
         }
         self.certify(base, false);

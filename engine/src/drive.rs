@@ -22,6 +22,7 @@ mod packing;
 mod pages;
 mod payload;
 mod protocol;
+mod purge;
 mod readers;
 mod reading;
 mod room;
@@ -54,9 +55,7 @@ use crate::tree::piece::Missing;
 use crate::tree::run::Runs;
 use crate::turns::AT_ONCE;
 use crate::unfinished::Unfinished;
-use crate::units::{
-    BlockIndex, DriveId, DriveIndex, Epoch, Incarnation, Key, OperationId, PayloadId,
-};
+use crate::units::{BlockIndex, DriveId, DriveIndex, Incarnation, Key, OperationId, PayloadId};
 pub use at_once::{Begun, Pending};
 use former::Former;
 pub use opening::Format;
@@ -82,8 +81,8 @@ pub struct Drive<R: Runtime, S: Storage> {
     journal: Rc<Journal<R, S>>,
     flushes: Rc<Flushes<R, S>>,
     state: RefCell<State>,
-    /// The newest map that the superblock has, too.
-    installed: Cell<Epoch>,
+    /// The newest map that is durable, and whose members the superblock has, too.
+    installed: RefCell<SetMap>,
     growth: Attempts,
     /// When it was last asked how much room the machine has.
     measured_at: Cell<Moment>,
@@ -269,7 +268,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 Ok(Reply::Done)
             }
             Request::ReopenBucket { incarnation, by } => self.reopen_bucket(incarnation, by).await,
-            Request::InstallMap { map } => self.install_map(map).await,
+            Request::InstallMap { map } => {
+                self.fence_if_left_behind(&map)?;
+                self.install_map(map).await
+            }
+            Request::Pending { after, limit } => self.scan(Selection::Pending, after, limit).await,
+            Request::Spent { epoch, after, limit } => self.spent(epoch, after, limit).await,
+            Request::Purge { epoch, keys } => self.purge(epoch, &keys).await,
+            Request::Closed { after, limit } => Ok(self.closed(after, limit)),
             Request::Status => Ok(Reply::Status(Box::new(self.status()))),
             Request::Usage { after, limit } => Ok(self.usage(after, limit)),
         }

@@ -18,6 +18,7 @@ pub mod drive;
 pub mod error;
 pub mod flush;
 pub mod format;
+pub mod generation;
 pub mod index;
 pub mod journal;
 pub mod md5;

@@ -224,6 +224,29 @@ pub enum Request {
         after: Option<Incarnation>,
         limit: u32,
     },
+
+    // Of sets that have a generation.
+    /// Keys whose head has work pending. Answered like `Unsettled`.
+    Pending {
+        after: Option<Key>,
+        limit: u32,
+    },
+    /// Keys of which nothing is left here but a settled end or a promise, durably. Answered like `Unsettled`.
+    Spent {
+        epoch: Epoch,
+        after: Option<Key>,
+        limit: u32,
+    },
+    /// Forget each of these keys that is spent, and has no slot above the one named. Durable when answered.
+    Purge {
+        epoch: Epoch,
+        keys: Vec<(Key, Slot)>,
+    },
+    /// The incarnations behind `after` that are closed here.
+    Closed {
+        after: Option<Incarnation>,
+        limit: u32,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -332,6 +355,7 @@ pub enum Reply {
         buckets: Vec<(Incarnation, Usage)>,
         more: bool,
     },
+    Closed(Vec<Incarnation>),
     Failed(Error),
 }
 
@@ -434,11 +458,11 @@ pub struct Orphan {
 }
 
 /// The drives of a set and what counts among them, at one epoch.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct SetMap {
     pub epoch: Epoch,
     /// 0 while a node may be of a release that knows no generations: nothing is sent or stored then that such a
-    /// node would not understand. It never goes back.
+    /// node would not understand. It never goes back; [`crate::generation`] has its rules.
     pub generation: u32,
     pub drives: Vec<Member>,
 }

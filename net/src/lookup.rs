@@ -21,7 +21,7 @@ type Step = exchange::Step<Outcome>;
 pub struct Found {
     /// Nothing above it was decided when the drives gave their digests.
     pub head: Option<Head>,
-    /// Where the slots of an absent key begin.
+    /// Under which it was read, and at least 1.
     pub generation: u32,
     /// The drives that gave a digest.
     pub answered: DriveSet,
@@ -43,14 +43,8 @@ pub struct Lookup {
     failed: DriveSet,
     /// Of these, the drives that have an older map than this.
     behind: DriveSet,
-    deciding: Option<Deciding>,
-}
-
-/// A slot being decided, and the head that it follows.
-#[derive(Clone)]
-struct Deciding {
-    proposal: Proposal,
-    base: Option<Head>,
+    /// Of a slot above the head.
+    deciding: Option<Proposal>,
 }
 
 impl Exchange for Lookup {
@@ -65,7 +59,7 @@ impl Exchange for Lookup {
 
     fn on_reply(&mut self, drive: DriveIndex, reply: Reply) -> Step {
         if let Some(deciding) = &mut self.deciding {
-            let step = deciding.proposal.on_reply(drive, reply);
+            let step = deciding.on_reply(drive, reply);
             return self.go_on(step);
         }
         match reply {
@@ -92,7 +86,7 @@ impl Exchange for Lookup {
 
     fn on_deadline(&mut self) -> Step {
         if let Some(deciding) = &mut self.deciding {
-            let step = deciding.proposal.on_deadline();
+            let step = deciding.on_deadline();
             return self.go_on(step);
         }
         if self.asked == self.all() { self.judge(true) } else { self.ask_others() }
@@ -100,12 +94,12 @@ impl Exchange for Lookup {
 
     fn on_payload(&mut self, within_reach: bool) -> Step {
         let deciding = self.deciding.as_mut().expect("only a proposal asks");
-        let step = deciding.proposal.on_payload(within_reach);
+        let step = deciding.on_payload(within_reach);
         self.go_on(step)
     }
 
     fn retry(&mut self) -> Step {
-        let step = self.deciding.as_mut().expect("only a proposal pauses").proposal.retry();
+        let step = self.deciding.as_mut().expect("only a proposal pauses").retry();
         self.go_on(step)
     }
 }
@@ -117,7 +111,7 @@ impl Parts for Lookup {
             self;
         ground.hash_part(drive, into);
         reading.hash_part(drive, into);
-        if let Some(Deciding { proposal, .. }) = deciding {
+        if let Some(proposal) = deciding {
             proposal.hash_part(drive, into);
         }
         // Who is asked first matters until somebody is asked.
@@ -126,10 +120,7 @@ impl Parts for Lookup {
             Some(drive) => [*copies_from, next, *asked, *failed]
                 .map(|drives| drives.contains(drive))
                 .hash(into),
-            None => {
-                let base = deciding.as_ref().map(|Deciding { proposal: _, base }| base);
-                (key, first.is_some(), base).hash(into);
-            }
+            None => (key, first.is_some()).hash(into),
         }
     }
 }
@@ -185,12 +176,12 @@ impl Lookup {
 
     /// The certificate of the slot that this machine had decided last.
     pub fn certificate(&self) -> Option<Certificate> {
-        self.deciding.as_ref()?.proposal.certificate()
+        self.deciding.as_ref()?.certificate()
     }
 
     /// See [`Proposal::abandonment`].
     pub fn abandonment(&self) -> Option<Vec<(DriveIndex, Request)>> {
-        self.deciding.as_ref()?.proposal.abandonment()
+        self.deciding.as_ref()?.abandonment()
     }
 
     fn all(&self) -> DriveSet {
@@ -232,7 +223,7 @@ impl Lookup {
                 let (ground, key) = (self.ground.clone(), self.key.clone());
                 let mut proposal = Proposal::new(ground, key, slot, certificate, None, false);
                 let step = proposal.start();
-                self.deciding = Some(Deciding { proposal, base });
+                self.deciding = Some(proposal);
                 self.go_on(step)
             }
             Verdict::Undecided { .. } if self.asked != self.all() => self.ask_others(),
@@ -250,7 +241,7 @@ impl Lookup {
             let deciding = self.deciding.as_ref().expect("its step");
             match outcome {
                 Ok(()) => {
-                    let (slot, record) = (deciding.proposal.slot(), deciding.proposal.record());
+                    let (slot, record) = (deciding.slot(), deciding.record());
                     self.reading.know(slot, record.clone());
                     self.judge(true)
                 }
@@ -258,7 +249,10 @@ impl Lookup {
                     self.reading.know(slot, record);
                     self.judge(true)
                 }
-                Err(Ended::Nothing) => self.found(deciding.base.clone()),
+                Err(Ended::Nothing) => {
+                    self.reading.rule_out(deciding.slot());
+                    self.judge(true)
+                }
                 Err(ended) => Step::Done(Err(ended)),
             }
         })
@@ -282,7 +276,14 @@ mod tests {
 
     fn ground() -> Ground {
         let quorums = Quorums::of(4);
-        Ground { set: SetIndex(0), quorums, voting: DriveSet::all(4), epoch: EPOCH, proposer: 1 }
+        Ground {
+            set: SetIndex(0),
+            quorums,
+            voting: DriveSet::all(4),
+            epoch: EPOCH,
+            generation: 1,
+            proposer: 1,
+        }
     }
 
     fn drives<const N: usize>(positions: [u8; N]) -> DriveSet {

@@ -558,6 +558,8 @@ fn carries_payload(request: &Request) -> bool {
             | Request::ReadSmall { .. }
             | Request::List(_)
             | Request::Scan { .. }
+            | Request::Spent { .. }
+            | Request::Purge { .. }
     )
 }
 
@@ -576,7 +578,10 @@ fn cost(request: &Request) -> u64 {
                 copy.bytes.len() as u64
             }
             Request::List(list) => u64::from(list.limit) * ENTRY_BYTES,
+            Request::Purge { keys, .. } => keys.len() as u64 * ENTRY_BYTES,
             Request::Scan { limit, .. }
+            | Request::Pending { limit, .. }
+            | Request::Spent { limit, .. }
             | Request::Unsettled { limit, .. }
             | Request::Relocated { limit, .. }
             | Request::Orphans { limit, .. }

@@ -40,6 +40,8 @@ pub struct Ground {
     /// The drives that vote.
     pub voting: DriveSet,
     pub epoch: Epoch,
+    /// Of the map of that epoch, and at least 1.
+    pub generation: u32,
     /// Owner of the classic ballots: drawn at random for each proposal, never for a core or a node.
     /// Two proposals with one owner could propose two records at one ballot.
     pub proposer: u64,
@@ -72,6 +74,8 @@ pub enum Ended {
     NewerMapAt(DriveIndex),
     /// This node has a newer map than a drive.
     NewerEpoch,
+    /// The key was read under another generation: it has to be read again. Nothing is left open.
+    OtherGeneration,
 }
 
 /// Decided, and the payload rule is met; or why not.
@@ -94,6 +98,8 @@ pub struct Proposal {
     slot: Slot,
     base: Option<Certificate>,
     own: Option<Value>,
+    /// Proposed in place of `own`, unless that may have been chosen: the slot takes nothing new any more.
+    bridge: Option<Record>,
     /// What is being proposed now: `own`, or what had to be taken over.
     value: Option<Value>,
     phase: Phase,
@@ -147,7 +153,10 @@ impl Exchange for Proposal {
 
     fn on_reply(&mut self, drive: DriveIndex, reply: Reply) -> Step {
         match self.take(drive, reply) {
-            Err(ended) if !self.decided => Step::Done(Err(ended)),
+            // A drive of another map is not one that lacks its shard: it is asked again.
+            Err(ended) if !self.decided || (self.proposes_own() && !self.payload_rule(false)) => {
+                Step::Done(Err(ended))
+            }
             _ => self.judge(false),
         }
     }
@@ -183,10 +192,10 @@ impl Exchange for Proposal {
 
 impl Parts for Ground {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
-        let Self { set, quorums, voting, epoch, proposer } = self;
+        let Self { set, quorums, voting, epoch, generation, proposer } = self;
         match drive {
             Some(drive) => voting.contains(drive).hash(into),
-            None => (set, quorums, epoch, proposer).hash(into),
+            None => (set, quorums, epoch, generation, proposer).hash(into),
         }
     }
 }
@@ -196,7 +205,7 @@ impl Parts for Proposal {
         #[rustfmt::skip]
         let Self {
             ground, key, slot, base, own, value, phase, ballot, fresh, round_met, rounds, asked,
-            answers, accepted_once, passed, decided, then, lost,
+            answers, accepted_once, passed, decided, then, lost, bridge,
         } = self;
         ground.hash_part(drive, into);
         match drive {
@@ -205,7 +214,7 @@ impl Parts for Proposal {
                 (to, answers.get(&drive)).hash(into);
             }
             None => {
-                (key, slot, base, own, value, phase, ballot).hash(into);
+                (key, slot, base, own, bridge, value, phase, ballot).hash(into);
                 (fresh, round_met, rounds, accepted_once, passed, decided, lost).hash(into);
             }
         }
@@ -235,6 +244,7 @@ impl Proposal {
             ballot: Ballot::FAST,
             then: DriveSet::EMPTY,
             lost: None,
+            bridge: None,
             fresh: true,
             round_met: 0,
             rounds: 0,
@@ -254,7 +264,8 @@ impl Proposal {
     }
 
     /// Makes ready to start once more, with a classic round on `ground`.
-    pub(crate) fn resume(&mut self, ground: Ground) {
+    pub(crate) fn resume(&mut self, ground: Ground, bridge: Option<Record>) {
+        self.bridge = bridge;
         self.accepted_once = self.may_be_accepted();
         self.answers.clear();
         self.phase = Phase::Prepare;

@@ -23,6 +23,8 @@ pub struct Reading {
     digests: BTreeMap<DriveIndex, Digest>,
     /// A slot that was found to be decided meanwhile.
     known: Option<Head>,
+    /// A generation in which nothing was chosen above the head, as a classic round has shown.
+    vain: Option<u32>,
 }
 
 /// A decided slot and its record.
@@ -43,17 +45,17 @@ pub enum Verdict {
 
 impl Parts for Reading {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
-        let Self { quorums, voting, digests, known } = self;
+        let Self { quorums, voting, digests, known, vain } = self;
         match drive {
             Some(drive) => (voting.contains(drive), digests.get(&drive)).hash(into),
-            None => (quorums, known).hash(into),
+            None => (quorums, known, vain).hash(into),
         }
     }
 }
 
 impl Reading {
     pub fn new(quorums: Quorums, voting: DriveSet) -> Self {
-        Self { quorums, voting, digests: BTreeMap::new(), known: None }
+        Self { quorums, voting, digests: BTreeMap::new(), known: None, vain: None }
     }
 
     pub fn add(&mut self, drive: DriveIndex, digest: Digest) {
@@ -65,6 +67,11 @@ impl Reading {
         if self.known.as_ref().is_none_or(|(known, _)| *known < slot) {
             self.known = Some((slot, record));
         }
+    }
+
+    /// Takes into account that nothing was chosen in `slot`. The log may go on in a later generation all the same.
+    pub fn rule_out(&mut self, slot: Slot) {
+        self.vain = Some(slot.generation);
     }
 
     pub fn digests(&self) -> &BTreeMap<DriveIndex, Digest> {
@@ -110,7 +117,7 @@ impl Reading {
         self.holders(slot).possibly_chosen()
     }
 
-    /// The generation in which an absent key's slots begin.
+    /// The generation under which the drives answered, and at least 1.
     pub fn generation(&self) -> u32 {
         self.digests.values().map(|digest| digest.generation).max().unwrap_or(0).max(1)
     }
@@ -130,6 +137,7 @@ impl Reading {
             .slots()
             .filter(|(_, state)| head.is_none_or(|head| state.slot > head))
             .map(|(_, state)| state.slot)
+            .filter(|slot| Some(slot.generation) > self.vain)
             .collect();
         slots.sort_unstable();
         slots.dedup();

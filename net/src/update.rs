@@ -5,10 +5,14 @@
 //! slot. So it moves on only from a slot that is known to be decided for another record, or in which no
 //! drive can hold it; a machine that cannot learn the outcome says so, and may go on in that slot
 //! ([`Update::resume`]), but its record is not to be given to another machine.
+//!
+//! It proposes in a slot only under the generation under which the key was read, and goes on there only until that has
+//! expired. Where the slot needs a bridge, it has one decided first.
 
 use std::hash::{Hash, Hasher};
 
-use basalt_engine::request::{Certificate, Reply, Request};
+use basalt_engine::generation::{self, Next};
+use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Slot};
 
@@ -53,7 +57,10 @@ pub struct Update<J> {
     own: Value,
     judge: J,
     head: Option<Head>,
+    /// Under which the key was read.
     generation: u32,
+    /// What is being proposed is a bridge, and the own record is nowhere.
+    is_bridging: bool,
     /// Whether F voting drives are expected to answer.
     fast: bool,
     slots_tried: u32,
@@ -84,6 +91,10 @@ impl<J: Fn(Option<&Head>) -> Wish> Exchange for Update<J> {
     fn start(&mut self) -> Step {
         match &mut self.stage {
             Stage::Idle => self.try_next(),
+            // The key may have been deleted and purged since.
+            _ if generation::has_expired(self.generation, self.ground.generation) => {
+                Step::Done(Outcome::Ended(Ended::Unknown))
+            }
             Stage::Proposing(proposal) => {
                 let step = proposal.start();
                 self.go_on(step)
@@ -103,8 +114,15 @@ impl<J: Fn(Option<&Head>) -> Wish> Exchange for Update<J> {
             }
             Stage::Confirming(confirming) => {
                 confirming.answered.insert(drive);
-                if matches!(reply, Reply::Accepted { has_shards: true }) {
-                    confirming.holders.insert(drive);
+                match reply {
+                    Reply::Accepted { has_shards: true } => confirming.holders.insert(drive),
+                    Reply::Refused { refusal: Refusal::OldEpoch(map), .. } => {
+                        return Step::Done(Outcome::Ended(Ended::OtherMap(map)));
+                    }
+                    Reply::Refused { refusal: Refusal::NewEpoch(_), .. } => {
+                        return Step::Done(Outcome::Ended(Ended::NewerEpoch));
+                    }
+                    _ => {}
                 }
                 self.judge_confirmed(false)
             }
@@ -140,6 +158,7 @@ impl<J> Parts for Update<J> {
         #[rustfmt::skip]
         let Self {
             ground, key, own, judge: _, head, generation, fast, slots_tried, slots_max, stage,
+            is_bridging,
         } = self;
         ground.hash_part(drive, into);
         std::mem::discriminant(stage).hash(into);
@@ -152,7 +171,7 @@ impl<J> Parts for Update<J> {
             },
         }
         if drive.is_none() {
-            (key, own, head, generation, fast, slots_tried, slots_max).hash(into);
+            (key, own, head, generation, fast, slots_tried, slots_max, is_bridging).hash(into);
         }
     }
 }
@@ -171,6 +190,7 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
             head: seen.head.clone(),
             generation: seen.generation,
             slots_tried: 0,
+            is_bridging: false,
             slots_max: SLOTS_MAX,
             stage: Stage::Idle,
         }
@@ -187,7 +207,11 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
     /// map in force now.
     pub fn resume(&mut self, ground: Ground) {
         if let Stage::Proposing(proposal) = &mut self.stage {
-            proposal.resume(ground.clone());
+            let slot = proposal.slot();
+            let next = generation::next(&self.key, self.head.as_ref(), ground.generation);
+            let is_open = next == Next { slot, needs_bridge: false };
+            let bridge = (!is_open).then(|| generation::bridge(self.own.record.operation(), slot));
+            proposal.resume(ground.clone(), bridge);
         }
         self.ground = ground;
     }
@@ -196,7 +220,7 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
     pub fn may_be_accepted(&self) -> bool {
         match &self.stage {
             Stage::Idle => false,
-            Stage::Proposing(proposal) => proposal.may_be_accepted(),
+            Stage::Proposing(proposal) => !self.is_bridging && proposal.may_be_accepted(),
             Stage::Confirming(_) => true,
         }
     }
@@ -249,15 +273,27 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
         if self.slots_tried == self.slots_max {
             return Step::Done(Outcome::Busy);
         }
+        if self.generation != self.ground.generation {
+            self.stage = Stage::Idle;
+            return Step::Done(Outcome::Ended(Ended::OtherGeneration));
+        }
         // Whoever lost a race expects company: it asks for promises, instead of colliding again.
-        let fast = self.fast && self.slots_tried == 0;
+        let fast = self.fast && self.slots_tried == u32::from(self.is_bridging);
         self.slots_tried += 1;
         let base = self
             .head
             .as_ref()
             .map(|(slot, record)| Certificate { slot: *slot, operation: record.operation() });
-        let slot = base.map_or(Slot::first(self.generation), |base| base.slot.next());
-        let (ground, key, own) = (self.ground.clone(), self.key.clone(), self.own.clone());
+        let Next { slot, needs_bridge } =
+            generation::next(&self.key, self.head.as_ref(), self.generation);
+        self.is_bridging = needs_bridge;
+        let own = match needs_bridge {
+            true => {
+                Value { record: generation::bridge(self.own.record.operation(), slot), copy: None }
+            }
+            false => self.own.clone(),
+        };
+        let (ground, key) = (self.ground.clone(), self.key.clone());
         let mut proposal = Proposal::new(ground, key, slot, base, Some(own), fast);
         let step = proposal.start();
         self.stage = Stage::Proposing(proposal);
@@ -267,16 +303,17 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
     /// Goes on where the proposal ended.
     fn go_on(&mut self, step: exchange::Step<Result<(), Ended>>) -> Step {
         step.or_else(|outcome| {
+            let is_bridging = self.is_bridging;
             let proposal = self.proposal();
             let (slot, record) = match outcome {
-                Ok(()) if proposal.is_own() => {
+                Ok(()) if proposal.is_own() && !is_bridging => {
                     return Step::Done(Outcome::Written(proposal.slot()));
                 }
                 Ok(()) => (proposal.slot(), proposal.record().clone()),
                 Err(Ended::Passed(slot, record)) => (slot, record),
                 Err(ended) => return Step::Done(Outcome::Ended(ended)),
             };
-            if slot > proposal.slot() && proposal.may_be_accepted() {
+            if slot > proposal.slot() && self.may_be_accepted() {
                 // Nobody says any more who won the slot: this record, or another that is superseded.
                 return Step::Done(Outcome::Ended(Ended::Unknown));
             }

@@ -30,6 +30,7 @@ mod peering;
 pub(crate) mod places;
 mod process;
 pub(crate) mod progress;
+pub mod purge;
 mod redundancy;
 mod reporter;
 mod secure;
@@ -481,6 +482,7 @@ fn keep_up(
         let all_speak = move |version| peers.as_ref().is_none_or(|peers| peers.all_speak(version));
         runtime.spawn(upgrade::finish(store.clone(), set, seats.clone(), reach, all_speak));
         runtime.spawn(upkeep::settle_forever(store.clone(), set, seats.clone()));
+        runtime.spawn(purge::purge_forever(store.clone(), set, seats.clone(), purge::PAUSE));
         runtime.spawn(orphans::sweep_forever(store.clone(), set, seats.clone()));
         runtime.spawn(upkeep::release_relocated_forever(store.clone(), set, seats.clone()));
         let interval = upkeep::COMPARE_INTERVAL;

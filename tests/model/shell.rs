@@ -36,6 +36,7 @@ impl Atlas<'_> {
             quorums: self.rules.quorums,
             voting: self.rules.voting(&map),
             epoch: client.epoch,
+            generation: 1,
             proposer: match self.rules.order {
                 Some(order) => hash_of((order, client.at, client.begun)),
                 None => (u64::from(client.at) + 1) * 16 + u64::from(client.begun),

@@ -109,11 +109,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             superblock.sequence += 1;
             superblock::write(&storage, &superblock).await?;
         }
-        let installed = superblock.map.epoch;
+        let installed = superblock.map.clone();
         let turn = async || runtime.sleep(Duration::ZERO).await;
         let loaded = Loaded::read(&storage, superblock, memory_bytes, turn).await?;
         let drive = Self::of(runtime, storage, loaded);
-        drive.installed.set(installed);
+        drive.installed.replace(installed);
         drive.begin_life().await?;
         Ok(drive)
     }
@@ -134,7 +134,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             storage,
             journal,
             state,
-            installed: Cell::default(),
+            installed: RefCell::default(),
             growth: Attempts::default(),
             measured_at: Cell::default(),
             checkpoints: Attempts::default(),

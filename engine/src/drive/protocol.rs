@@ -222,7 +222,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 }
 
-fn push_freed(mutation: &mut Mutation, freed: &Freed) {
+pub(super) fn push_freed(mutation: &mut Mutation, freed: &Freed) {
     for (payload, _) in freed {
         mutation.push(&Entry::Freed { payload: *payload });
     }

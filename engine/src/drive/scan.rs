@@ -220,7 +220,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return Err(Error::Limit { what: "drives of a set's map", limit: members as u64 });
         }
         let epoch = map.epoch;
-        if epoch <= self.installed.get() {
+        if epoch <= self.installed.borrow().epoch {
             return Ok(Reply::Done);
         }
         if map.generation > 0 {
@@ -236,13 +236,20 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 return Ok(Reply::Done);
             }
             mutation.push(&Entry::Map(map.clone()));
-            state.superblock.map = map;
+            state.superblock.map = map.clone();
         }
         let number = self.append(reservation, mutation, true);
         self.durable(number).await?;
         // Before a drive is opened only its superblock is looked at, to tell who belongs to the set.
-        self.checkpoint().await?;
-        self.installed.set(self.installed.get().max(epoch));
+        // A map that is only renewed gets there by and by: writers may be waiting for this answer.
+        let is_renewed = self.installed.borrow().drives == map.drives;
+        match is_renewed {
+            true => self.start_checkpoint(),
+            false => self.checkpoint().await?,
+        }
+        if epoch > self.installed.borrow().epoch {
+            self.installed.replace(map);
+        }
         Ok(Reply::Done)
     }
 
@@ -301,6 +308,6 @@ impl State {
     }
 }
 
-fn page_limit(limit: u32) -> usize {
+pub(super) fn page_limit(limit: u32) -> usize {
     limit.clamp(1, PAGE_ENTRIES_MAX) as usize
 }

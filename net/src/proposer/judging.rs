@@ -81,6 +81,10 @@ impl Proposal {
             Some(value) => self.take_over(value, last),
             None => {
                 self.fresh = true;
+                if let Some(record) = self.bridge.clone() {
+                    self.value = Some(Value { record, copy: None });
+                    return self.propose();
+                }
                 self.propose_own(self.promised_or_open(), last)
             }
         }

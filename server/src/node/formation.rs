@@ -24,6 +24,7 @@ mod hindrance;
 
 use std::collections::BTreeSet;
 
+use basalt_engine::generation::turned;
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
@@ -316,9 +317,11 @@ fn with_new_sets(
         steps: Vec::new(),
     });
     plan.forms = Some(SetIndex(count(plan.maps.len())));
+    // Logs bring their slots along, so no set is behind one whose keys it takes over.
+    let generation = plan.maps.iter().map(|map| turned(map.generation)).max().unwrap_or(0);
     for ids in sets {
         let drives = ids.iter().map(|&drive| Member { drive, voting: true }).collect();
-        plan.maps.push(SetMap { epoch: Epoch(1), generation: 0, drives });
+        plan.maps.push(SetMap { epoch: Epoch(1), generation, drives });
         plan.steps.push(ids.into_iter().map(Step::Found).collect());
     }
     plan

@@ -154,7 +154,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             drive.mark_formed().await?;
         }
         if let Some(map) = map {
-            joining::install(&drive, map).await?;
+            drive.rejoin(map).await?;
         }
         self.was_open.set(true);
         self.has_warned.set(false);

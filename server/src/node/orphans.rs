@@ -44,7 +44,9 @@ async fn sweep<M: Mailbox, R: Runtime>(
     seen: &mut BTreeMap<(DriveIndex, PayloadId), Moment>,
 ) {
     let now = store.runtime().now();
-    let drives = || seats.drives().iter();
+    // A drive that is being filled may have shards whose records it has yet to learn.
+    let members = store.map(set).drives;
+    let drives = || seats.drives().iter().filter(|drive| members[usize::from(drive.0)].voting);
     let may_go_at_once = seats.are_all_here();
     let before = std::mem::take(seen);
     let told = drives().map(|drive| store.orphans(set, drive));

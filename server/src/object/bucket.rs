@@ -8,6 +8,7 @@
 //! Only one at a time closes or opens a bucket: the one whose record stands in the register.
 
 pub(super) mod closed;
+pub(super) mod confirmed;
 pub(super) mod exempt;
 pub(super) mod incarnations;
 pub(super) mod quota;
@@ -163,9 +164,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let drives = self.quorums(SYSTEM_SET).drives as u64;
         // The looks at one bucket are spread over the drives.
         let start = DriveIndex((self.runtime().random_u64() % drives) as u8);
+        let begun = self.confirmed().borrow().now();
         let read = self.read_head(SYSTEM_SET, &bucket_key(name), start, false).await?;
         let bucket = read.live().and_then(Value::of).map(|value| value.bucket(name));
         self.remember_bucket(name, bucket.as_ref());
+        if let Some(bucket) = &bucket {
+            self.confirmed().borrow_mut().note_bucket(bucket, begun);
+        }
         bucket.ok_or(Error::NoSuchBucket)
     }
 

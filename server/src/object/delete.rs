@@ -141,7 +141,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             };
             let is_of_read = version.archived.is_some()
                 || Version::of_head(&read).is_some_and(|head| head.which == version.which);
-            if !is_of_read {
+            if !is_of_read || version.generation != read.slot().generation {
                 // It was found under a newer head.
                 read = self.read_key(self.place.set, key).await?;
                 continue;
@@ -191,13 +191,14 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
     async fn remove_current(&self, key: &Key, read: &KeyRead, version: &Version) -> Result<()> {
         let head = read.head().expect("a version is there");
         if let Some(removal) = Removal::of(&head.1) {
-            self.finish_removal(self.place.set, key, removal).await?;
+            self.finish_removal(self.place.set, key, head.0.generation, removal).await?;
         }
-        let current = self.newest_archived(self.place.set, key, version.which).await?;
+        let current =
+            self.newest_archived(self.place.set, key, head.0.generation, version.which).await?;
         let removal = match &version.archived {
             None => {
                 // What the tombstone in the archive follows has to be known there.
-                self.archive(self.place.set, key, head.0, &head.1).await?;
+                self.archive(self.place.set, key, head.0, &head.1, read.found.generation).await?;
                 Removal::of_head(head, current)
             }
             Some(archived) => {
@@ -213,7 +214,9 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                 ..Lineage::default()
             }));
         self.write_key(self.place.set, Write::shared(key.clone(), record, read)).await?;
-        if let Err(error) = self.finish_removal(self.place.set, key, removal).await {
+        if let Err(error) =
+            self.finish_removal(self.place.set, key, head.0.generation, removal).await
+        {
             // It is removed all the same: whoever writes next does this first.
             tracing::debug!(set = self.place.set.0, ?key, %error, "the archive of a removed version is left");
         }

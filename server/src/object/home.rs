@@ -210,6 +210,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     /// The set where a key lives that is known by what drives call it; `None` where its bucket is gone.
     pub(super) async fn home_of(&self, key: &Key) -> Result<Option<SetIndex>> {
+        let Some(partition) = self.partition_of_key(key).await? else { return Ok(None) };
+        Ok(Some(self.assignment().await?.set(partition)))
+    }
+
+    /// As [`Self::partition_of`], for who does not know the bucket's name; `None` where that is gone.
+    pub(super) async fn partition_of_key(&self, key: &Key) -> Result<Option<Partition>> {
         let known = self.homes().buckets.borrow().get(&key.bucket()).cloned();
         let bucket = match known {
             Some(known) => known,
@@ -219,9 +225,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 found
             }
         };
-        let Some(bucket) = bucket else { return Ok(None) };
-        let assignment = self.assignment().await?;
-        Ok(self.partition_of(&bucket, key).map(|partition| assignment.set(partition)))
+        Ok(bucket.and_then(|bucket| self.partition_of(&bucket, key)))
     }
 
     /// The partition of a key by what drives call it, or of the object that it belongs to.
@@ -297,6 +301,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             quorums: self.quorums(set),
             voting: self.voting_drives(set),
             epoch: self.epoch(set),
+            generation: self.generation(set).max(1),
             proposer: self.runtime().random_u64(),
         })
     }

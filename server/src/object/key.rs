@@ -5,3 +5,4 @@ pub(super) mod asking;
 pub(super) mod hand_on;
 pub(super) mod head;
 pub(super) mod register;
+pub(super) mod slot;

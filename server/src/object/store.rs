@@ -16,6 +16,7 @@ use basalt_net::quorum::{self, Quorums};
 
 use super::api::{Bucket, StorageClass, Versioning};
 use super::bucket::Unfinished;
+use super::bucket::confirmed::Confirmed;
 use super::bucket::quota;
 use super::error::{Error, Result};
 use super::home::{Homes, Right};
@@ -84,6 +85,7 @@ struct Core<M, R> {
     degraded_reads: Cell<u64>,
     missed: RefCell<Missed>,
     unfinished: RefCell<Unfinished>,
+    confirmed: RefCell<Confirmed>,
     quotas: quota::Known,
     hashing: Hashing,
     writing: Admission,
@@ -146,6 +148,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             degraded_reads: Cell::new(0),
             missed: RefCell::default(),
             unfinished: RefCell::default(),
+            confirmed: RefCell::new(Confirmed::new(sets)),
             quotas: quota::Known::default(),
             hashing: Hashing::default(),
             writing: Admission::new(deployment.admitted_bytes_max),
@@ -294,7 +297,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return;
         }
         if map.epoch > known.epoch {
-            tracing::info!(set = set.0, epoch = map.epoch.0, "map of the set changed");
+            let (epoch, generation) = (map.epoch.0, map.generation);
+            match map.drives == known.drives {
+                true => tracing::debug!(set = set.0, epoch, generation, "map of the set renewed"),
+                false => tracing::info!(set = set.0, epoch, "map of the set changed"),
+            }
+            if generation != known.generation {
+                self.core.confirmed.borrow_mut().note_generation(set);
+            }
             *known = map;
             self.core.homes.note_map();
         }
@@ -362,6 +372,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     pub(super) fn missed(&self) -> &RefCell<Missed> {
         &self.core.missed
+    }
+
+    pub(super) fn confirmed(&self) -> &RefCell<Confirmed> {
+        &self.core.confirmed
     }
 
     pub(super) fn unfinished(&self) -> &RefCell<Unfinished> {

@@ -53,6 +53,25 @@ pub(super) enum State {
     Completed(Record, Slot),
 }
 
+/// What binds a completion to the slot in which the log of `object` goes on, as it was `read`. The first slot of a
+/// later generation follows no head in particular, but slot 0 of that generation.
+pub(super) fn binding(object: &Key, read: &KeyRead) -> Option<Certificate> {
+    match read.next_slot(object) {
+        Slot { generation: generation @ 2.., sequence: 1 } => {
+            Some(Certificate { slot: Slot { generation, sequence: 0 }, operation: OperationId(0) })
+        }
+        _ => read.certificate(),
+    }
+}
+
+/// The slot of a [`binding`], and the proof that drives are shown for it.
+pub(super) fn bound_to(base: Option<Certificate>) -> (Slot, Option<Certificate>) {
+    (
+        base.map_or(Slot::first(1), |base| base.slot.next()),
+        base.filter(|base| base.slot.sequence > 0),
+    )
+}
+
 impl Upload {
     /// Whether clients see it: until its object is there, so that whoever looks finds one or the other.
     pub(super) fn is_visible(&self) -> bool {

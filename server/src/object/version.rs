@@ -3,13 +3,14 @@
 //!
 //! A version that is not the head of its key any more is archived: a key of its own, next to the
 //! object's on the same set, whose slot (s, 1) is by definition the record that was decided in slot s
-//! of the object's key.
+//! of the object's key. A key has versions of one generation: that of its head. Archives of any other say nothing.
 
 mod anew;
 pub(super) mod annex;
 pub(super) mod archive;
 pub(super) mod version_list;
 
+use basalt_engine::generation::is_bridge;
 use basalt_engine::record::{GivenId, Kind, Lineage, Record};
 use basalt_engine::request::Certificate;
 use basalt_engine::units::{Key, Keyspace, OperationId, Slot, VersionId};
@@ -124,13 +125,17 @@ impl Which {
         Lineage { keeps_predecessor: false, origin, ..lineage }
     }
 
-    /// The key under which the version is archived, for the object's key `object`. No name of an object
-    /// holds a zero byte, so archives are in order of objects, then the null version, then the newest
-    /// first.
-    pub(super) fn archive(self, object: &Key) -> Key {
+    /// The key under which the version is archived, for the object's key `object`, whose head is of `generation`. No
+    /// name of an object holds a zero byte, so archives are in order of objects; within a generation the null version
+    /// comes first, then the newest.
+    pub(super) fn archive(self, object: &Key, generation: u32) -> Key {
         let mut name = BytesMut::from(archives_of(object).name());
         match self {
-            Self::Null => name.put_u64(0),
+            Self::Null if generation <= 1 => name.put_u64(0),
+            Self::Null => {
+                name.put_u32(!generation);
+                name.put_u32(0);
+            }
             Self::Of(slot) => {
                 name.put_u32(!slot.generation);
                 name.put_u32(!slot.sequence);
@@ -153,10 +158,24 @@ pub(crate) fn archived_in(archive: &Key) -> Option<(Key, Which)> {
     let mut bytes = &bytes[..];
     let (generation, sequence) = (bytes.get_u32(), bytes.get_u32());
     let which = match (generation, sequence) {
-        (0, 0) => Which::Null,
+        (_, 0) => Which::Null,
         _ => Which::Of(Slot { generation: !generation, sequence: !sequence }),
     };
     Some((Key::new(Keyspace::Objects, archive.bucket(), &name[..end]), which))
+}
+
+/// The generation of the version that an archive's key stands for.
+pub(super) fn generation_of(archive: &Key) -> u32 {
+    match archive.name().last_chunk::<8>().map(|bytes| bytes.as_slice().get_u32()) {
+        None | Some(0) => 1,
+        Some(inverted) => !inverted,
+    }
+}
+
+/// Whether archives may name payload of a key with that head. Where the log has moved away and its end is purged, they
+/// may still be sealed here.
+pub(super) fn may_have_archives(head: Option<&Head>) -> bool {
+    head.is_none_or(|(_, record)| record.lineage().is_some() || is_bridge(record))
 }
 
 /// The slot of an archive that holds what was decided in `slot` of the object's key.
@@ -180,7 +199,7 @@ pub(super) fn has_given_ids(head: &Record) -> bool {
 pub(super) fn must_be_kept(head: &Record, own_is_null: bool) -> bool {
     match head.kind() {
         Kind::Data | Kind::Lost | Kind::Marker => !(own_is_null && is_null(head)),
-        Kind::Tombstone => head.lineage().is_none() && !own_is_null,
+        Kind::Tombstone => head.lineage().is_none() && !own_is_null && !is_bridge(head),
         Kind::Relocated | Kind::Removed | Kind::Moved => false,
     }
 }
@@ -281,13 +300,26 @@ mod tests {
             .iter()
             .flat_map(|name| versions.iter().map(|version| (object(name), *version)))
             .collect();
-        let keys: Vec<Key> = all.iter().map(|(object, which)| which.archive(object)).collect();
+        let keys: Vec<Key> = all.iter().map(|(object, which)| which.archive(object, 1)).collect();
         assert!(keys.is_sorted());
         for (key, expected) in keys.iter().zip(all) {
             assert!(key.as_bytes().starts_with(archives_of(&expected.0).as_bytes()));
             assert_eq!(archived_in(key), Some(expected));
         }
         assert_eq!(archived_in(&object("a")), None);
+    }
+
+    #[test]
+    fn each_generation_has_a_null_version_of_its_own() {
+        for generation in [1, 3, 70_001] {
+            let versions = [Which::Null, Which::Of(Slot { generation, sequence: 9 })];
+            let keys = versions.map(|which| which.archive(&object("a"), generation));
+            assert!(keys.is_sorted());
+            for (key, which) in keys.iter().zip(versions) {
+                assert_eq!(archived_in(key), Some((object("a"), which)));
+                assert_eq!(generation_of(key), generation);
+            }
+        }
     }
 
     #[test]

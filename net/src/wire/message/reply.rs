@@ -67,6 +67,8 @@ pub(super) enum Reply {
         buckets: Vec<Usage>,
         more: bool,
     },
+    // Since version 6.
+    Closed(Vec<u64>),
 }
 
 #[derive(Archive, Serialize)]
@@ -170,6 +172,7 @@ impl Reply {
                 Self::Refused { refusal: refusal.into(), digest: digest.into() }
             }
             From::Done => Self::Done,
+            From::Closed(buckets) => Self::Closed(buckets.iter().map(|bucket| bucket.0).collect()),
             From::Run(run) => {
                 let blocks = run.checksums.len();
                 let start = run.data_start_blocks as usize * BLOCK_BYTES;
@@ -229,6 +232,9 @@ impl ArchivedReply {
                 To::Refused { refusal: refusal.open(body)?, digest: digest.open(body)? }
             }
             Self::Done => To::Done,
+            Self::Closed(buckets) => {
+                To::Closed(buckets.iter().map(|bucket| Incarnation(bucket.to_native())).collect())
+            }
             Self::Run { blocks, checksums } => {
                 let buffer = payload.next().ok_or(Malformed("too little payload"))?;
                 if checksums.len() as u64 != u64::from(blocks.to_native()) {

@@ -145,6 +145,24 @@ pub(super) enum Request {
         after: Option<u64>,
         limit: u32,
     },
+    // Since version 6.
+    Pending {
+        after: Option<Bytes>,
+        limit: u32,
+    },
+    Spent {
+        epoch: u64,
+        after: Option<Bytes>,
+        limit: u32,
+    },
+    Purge {
+        epoch: u64,
+        keys: Vec<(Bytes, Slot)>,
+    },
+    Closed {
+        after: Option<u64>,
+        limit: u32,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -166,6 +184,14 @@ impl Request {
             From::ClaimClosing { .. } if version < 3 => Self::Status,
             // Whoever asks does without.
             From::Usage { .. } if version < 5 => Self::Status,
+            From::Pending { .. }
+            | From::Spent { .. }
+            | From::Purge { .. }
+            | From::Closed { .. }
+                if version < 6 =>
+            {
+                Self::Status
+            }
             From::Digest { key, payload } => Self::Digest { key: pack_key(&key), payload },
             From::Prepare { epoch, key, slot, ballot, base } => Self::Prepare {
                 epoch: epoch.0,
@@ -263,6 +289,19 @@ impl Request {
             },
             From::InstallMap { map } => Self::InstallMap { map: SetMap::from(&map) },
             From::Status => Self::Status,
+            From::Pending { after, limit } => {
+                Self::Pending { after: after.as_ref().map(pack_key), limit }
+            }
+            From::Spent { epoch, after, limit } => {
+                Self::Spent { epoch: epoch.0, after: after.as_ref().map(pack_key), limit }
+            }
+            From::Purge { epoch, keys } => Self::Purge {
+                epoch: epoch.0,
+                keys: keys.iter().map(|(key, slot)| (pack_key(key), (*slot).into())).collect(),
+            },
+            From::Closed { after, limit } => {
+                Self::Closed { after: after.map(|bucket| bucket.0), limit }
+            }
             From::Usage { after, limit } => {
                 Self::Usage { after: after.map(|bucket| bucket.0), limit }
             }
@@ -405,6 +444,26 @@ impl ArchivedRequest {
             },
             Self::InstallMap { map } => To::InstallMap { map: map.open(body)? },
             Self::Status => To::Status,
+            Self::Pending { after, limit } => To::Pending {
+                after: after.as_ref().map(|after| key(body, after)).transpose()?,
+                limit: limit.to_native(),
+            },
+            Self::Spent { epoch, after, limit } => To::Spent {
+                epoch: Epoch(epoch.to_native()),
+                after: after.as_ref().map(|after| key(body, after)).transpose()?,
+                limit: limit.to_native(),
+            },
+            Self::Purge { epoch, keys } => {
+                let keys = keys.iter().map(|spent| Ok((key(body, &spent.0)?, spent.1.get()?)));
+                To::Purge {
+                    epoch: Epoch(epoch.to_native()),
+                    keys: keys.collect::<Result<_, Malformed>>()?,
+                }
+            }
+            Self::Closed { after, limit } => To::Closed {
+                after: after.as_ref().map(|bucket| Incarnation(bucket.to_native())),
+                limit: limit.to_native(),
+            },
         })
     }
 }

@@ -114,6 +114,11 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::InstallMap { map: map() },
         Request::Status,
         Request::Usage { after: Some(Incarnation(7)), limit: 8 },
+        Request::InstallMap { map: SetMap { generation: 9, ..map() } },
+        Request::Pending { after: Some(key("b")), limit: 9 },
+        Request::Spent { epoch, after: Some(key("b")), limit: 10 },
+        Request::Purge { epoch, keys: vec![(key("a"), slot), (key("b"), slot.next())] },
+        Request::Closed { after: Some(Incarnation(7)), limit: 11 },
     ]
 }
 
@@ -184,6 +189,7 @@ pub(in crate::wire) fn replies() -> Vec<Reply> {
         Reply::Orphans { entries: vec![orphan], more: false },
         Reply::Status(Box::new(status)),
         Reply::Usage { buckets: vec![(Incarnation(7), usage)], more: true },
+        Reply::Closed(vec![Incarnation(7)]),
         Reply::Failed(Error::Full { free_bytes: 1, capacity_bytes: 2 }),
         Reply::Failed(Error::PayloadMissing { payload: PayloadId(3) }),
         Reply::Failed(Error::FlushFailed { errno: 5 }),

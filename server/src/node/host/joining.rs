@@ -4,6 +4,7 @@
 //! - An empty place gets a new drive, where [`vacancy`](crate::node::vacancy) says so.
 //! - Any other drive of this place, one that was replaced meanwhile or has not joined yet, joins with all that
 //!   it holds. Whichever drive took its place is given up: it does not stand here any more.
+//! - One that was left behind, so that it may hold what was deleted and purged, joins with its shards alone.
 //!
 //! Who joins does not vote until a full compare has found it to lack nothing. Only what is blank is ever
 //! formatted.
@@ -13,7 +14,8 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::drive::{Drive, Format};
-use basalt_engine::request::{Reply, Request, SetMap};
+use basalt_engine::generation::is_left_behind;
+use basalt_engine::request::{Member, SetMap};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveId, Epoch};
 use basalt_net::mailbox::Mailbox;
@@ -46,6 +48,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             return Ok(());
         }
         let map = store.map(self.set);
+        if is_left_behind(identity.drive, identity.map.generation, &map) {
+            return self.take_back_without_keys(identity.drive, store).await;
+        }
         if map.drives[usize::from(self.position.0)].drive == identity.drive {
             self.open().await.map_err(|error| text(&error))?;
             tracing::info!(drive = self.bay.name(), set = self.set.0, "drive is back");
@@ -54,6 +59,35 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         // It says nothing by a map in which it still votes.
         self.open_under(Some(map)).await.map_err(|error| text(&error))?;
         self.join(identity.drive, store).await.map_err(|error| text(&error))
+    }
+
+    /// Has a drive that was left behind forget its keys, and join: once it does not vote, and the others can tell all.
+    async fn take_back_without_keys<M: Mailbox>(
+        &self,
+        drive: DriveId,
+        store: &Store<M, R>,
+    ) -> Result<(), String> {
+        let text = |error: &dyn std::fmt::Display| {
+            format!(
+                "it is from before its set purged deleted keys, and cannot join anew: {error}. Bring \
+                 the other drives back; if they are all there, empty this one"
+            )
+        };
+        let Muster { missing, deciding_without, .. } = store.muster(self.set).await;
+        if missing > deciding_without {
+            return Err(text(&"too few others answer"));
+        }
+        if store.map(self.set).drives.contains(&Member { drive, voting: true }) {
+            self.join(drive, store).await.map_err(|error| text(&error))?;
+        }
+        tracing::warn!(
+            drive = self.bay.name(),
+            set = self.set.0,
+            "drive is from before deleted keys were purged: it keeps its shards, and gets its \
+             records anew from the others"
+        );
+        self.open_under(Some(store.map(self.set))).await.map_err(|error| text(&error))?;
+        self.join(drive, store).await.map_err(|error| text(&error))
     }
 
     /// Formats an empty place, if that may be, and has the new drive join the set.
@@ -181,16 +215,5 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             "drive refilled: it has everything and votes again"
         );
         Ok(())
-    }
-}
-
-/// Has a drive that is not in use yet take over a map.
-pub(super) async fn install<R: Runtime, S: basalt_engine::seam::Storage>(
-    drive: &Rc<Drive<R, S>>,
-    map: SetMap,
-) -> Result<(), Error> {
-    match drive.handle(Request::InstallMap { map }).await {
-        Reply::Failed(error) => Err(error),
-        _ => Ok(()),
     }
 }

@@ -1,9 +1,10 @@
 //! Records that are decided already and get into a log without a ballot: that of an archive, which holds by
 //! definition what its object's slot held, and that of a key that moved here. Whoever does it brings the
-//! same, so it may be done any number of times.
+//! same, so it may be done any number of times, until what it read has expired: the key may be purged by then.
 
 use std::time::Duration;
 
+use basalt_engine::generation::has_expired;
 use basalt_engine::record::PayloadForm;
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::seam::Runtime;
@@ -20,16 +21,21 @@ const DEADLINE: Duration = Duration::from_secs(5);
 const MAPS_MAX: usize = 16;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Has W drives of the set at least learn the `head` of a key. `action` says what fails otherwise.
+    /// Has W drives of the set at least learn the `head` of a key, which was found to be due under the generation
+    /// `seen`. `action` says what fails otherwise.
     pub(in crate::object) async fn hand_on(
         &self,
         set: SetIndex,
         key: Key,
         (slot, record): &Head,
+        seen: u32,
         action: &'static str,
     ) -> Result<()> {
         let slot = *slot;
         for _ in 0..MAPS_MAX {
+            if has_expired(seen, self.generation(set)) {
+                break;
+            }
             let epoch = self.map(set).epoch;
             let drives = self.mailbox().drive_count(set) as u8;
             let learn = |drive| {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use basalt_engine::generation;
 use basalt_engine::record::Record;
 use basalt_engine::request::{Certificate, Digest, Reply, Request, SmallShard};
 use basalt_engine::seam::Runtime;
@@ -40,8 +41,8 @@ pub(in crate::object) struct KeyRead {
 impl KeyRead {
     /// A head that was read with others.
     pub(in crate::object) fn of_head(head: Head) -> Self {
-        let generation = head.0.generation;
-        let found = Found { head: Some(head), generation, answered: DriveSet::EMPTY };
+        // Under no generation that a write could go by.
+        let found = Found { head: Some(head), generation: 0, answered: DriveSet::EMPTY };
         Self { found, answered: DriveSet::EMPTY, copy: None, is_elsewhere: false, epoch: None }
     }
 
@@ -73,9 +74,9 @@ impl KeyRead {
         self.found.head.as_ref().map(certificate_of)
     }
 
-    /// The slot that follows `base`, or the first one of an absent key.
-    pub(in crate::object) fn slot_after(&self, base: Option<Certificate>) -> Slot {
-        base.map_or(Slot::first(self.found.generation), |base| base.slot.next())
+    /// The slot in which the log of `key` goes on.
+    pub(in crate::object) fn next_slot(&self, key: &Key) -> Slot {
+        generation::next(key, self.head(), self.found.generation).slot
     }
 
     /// The condition that nobody has written since.
@@ -174,13 +175,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     ) -> Result<KeyRead> {
         // Drives that were asked for so long are not waited for once more.
         let patience = self.runtime().now().plus(STEP_DEADLINE);
-        let mut told = DriveSet::EMPTY;
+        let (mut told, mut told_of) = (DriveSet::EMPTY, None);
         for _ in 0..MAPS_MAX {
             let ground = self.ground(set, key).await?;
             let epoch = Some(ground.epoch);
+            if std::mem::replace(&mut told_of, epoch) != epoch {
+                told = DriveSet::EMPTY;
+            }
             let mut lookup = lookup(ground);
             let (outcome, _) = self.run(set, waiter, &mut lookup).await;
-            self.note_useless(set, lookup.failed());
+            // A drive that gets a map a moment after the others is not worse than these.
+            self.note_useless(set, lookup.failed() - (lookup.behind() - told));
             if let Some(certificate) = lookup.certificate() {
                 self.certify_in_background(set, lookup.key().clone(), certificate);
             }
@@ -229,6 +234,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             Ended::OtherMap(map) => self.learn_map(set, *map),
             Ended::NewerMapAt(drive) => self.fetch_map(set, drive).await,
             Ended::NewerEpoch => self.install(set, &self.map(set)).await.map(drop)?,
+            Ended::OtherGeneration => {}
             ended => return Err(self.error_of(set, ended, action)),
         }
         Ok(())
@@ -298,6 +304,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             Ended::PayloadOutOfReach => Error::Unreadable { set, short_by: 1 },
             Ended::BucketClosing => Error::BucketClosing,
             Ended::Full => Error::Full { set },
+            Ended::OtherGeneration => Error::Busy,
             Ended::Unknown
             | Ended::Nothing
             | Ended::Passed(..)

@@ -1,15 +1,18 @@
 //! One key as a register: having its next slot decided. The shell around the pure machines of `net`: it only
 //! moves their questions to the drives and the answers back.
 
+use std::rc::Rc;
+
+use basalt_engine::generation::{is_bridge, is_end};
 use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
-use basalt_engine::request::{Certificate, SmallShard};
+use basalt_engine::request::SmallShard;
 use basalt_engine::seam::Runtime;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex, Slot};
+use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
 use basalt_net::exchange::Exchange;
 use basalt_net::lookup::Found;
 use basalt_net::mailbox::Mailbox;
-use basalt_net::proposer::{Ended, Proposal, Value};
+use basalt_net::proposer::{Ended, Value};
 use basalt_net::reader::Head;
 use basalt_net::update::{Outcome, Update, Wish};
 use futures_channel::oneshot;
@@ -145,37 +148,6 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
     }
 
-    /// Has the slot decided if anything may have been chosen there. Answers whether it is decided now;
-    /// if not, nothing was chosen in it before this call.
-    pub(in crate::object) async fn decide_slot(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        slot: Slot,
-        base: Option<Certificate>,
-    ) -> Result<bool> {
-        let (ground, key) = (self.ground(set, key).await?, key.clone());
-        let mut proposal = Proposal::new(ground, key.clone(), slot, base, None, false);
-        let (outcome, _) = self.run(set, Waiter::Upkeep, &mut proposal).await;
-        match outcome {
-            Ok(()) => {
-                let certificate = proposal.certificate().expect("it is decided");
-                self.certify(set, &key, certificate, false).await;
-                Ok(true)
-            }
-            Err(Ended::Passed(..)) => Ok(true),
-            Err(Ended::Nothing) => {
-                if let Some(requests) = proposal.abandonment() {
-                    drop(self.mailbox().send(set, requests));
-                }
-                Ok(false)
-            }
-            Err(ended) => {
-                self.take_newer_map(set, ended, "decide a pending version").await.map(|()| true)
-            }
-        }
-    }
-
     /// Writes a key. It runs to its end even if nobody waits for it any more.
     pub(in crate::object) async fn write_key(&self, set: SetIndex, write: Write) -> Result<()> {
         self.write_key_at(set, write).await.map(|_| ())
@@ -209,8 +181,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     async fn write_to_end(&self, set: SetIndex, write: Write) -> Result<Option<Head>> {
         let mut unnamed = write.unnamed();
         let Write { key, record, copy, condition, mut before, removes, next_slot_only, .. } = write;
+        let slot = before.next_slot(&key);
         if before.is_elsewhere {
             before = self.read_key(set, &key).await?;
+            if next_slot_only && before.next_slot(&key) != slot {
+                return Err(Error::Busy);
+            }
         }
         let own = Value { record, copy };
         if let Some(versioning) = write.versioning
@@ -220,7 +196,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return self.write_version(set, &key, own, condition, found, versioning, unnamed).await;
         }
         let (may_meet_versions, unseals) = (write.versioning.is_some(), write.unseals);
-        let base = before.slot();
+
         let mut found = before.found;
         let mut has_waited = false;
         for _ in 0..MAPS_MAX {
@@ -232,6 +208,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 None if removes => Wish::Nothing,
                 _ => Wish::Write,
             };
+            self.confirm_bucket(set, &key, &own.record).await?;
             let ground = self.ground(set, &key).await?;
             self.claim(set, &mut unnamed, ground.epoch).await?;
             let mut update = Update::new(ground, key.clone(), own.clone(), &found, wish);
@@ -266,7 +243,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 Outcome::Ended(ended) => {
                     self.get_over(set, &key, ended, &mut has_waited).await?;
                     let read = self.read_key(set, &key).await?;
-                    if next_slot_only && read.slot() != base {
+                    if next_slot_only && read.next_slot(&key) != slot {
                         return Err(Error::Busy);
                     }
                     found = read.found;
@@ -290,11 +267,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         mut unnamed: Unnamed,
     ) -> Result<Option<Head>> {
         let is_null = versioning != Versioning::Enabled;
+        // The versions that were met may be gone by now, and the bucket keeps versions all the same.
+        let versioning = if is_null { Versioning::Suspended } else { versioning };
         let Value { record, copy } = own;
         let answered = found.answered;
         let mut read = KeyRead { answered, found, copy: None, is_elsewhere: false, epoch: None };
         let (mut races, mut maps, mut has_waited) = (0, 0, false);
         while races < RACES_MAX && maps < MAPS_MAX {
+            // Its body may have taken long.
+            if read.found.generation < self.generation(set) {
+                read = self.read_key(set, key).await?;
+            }
             if is_sealed(read.head()) {
                 return Err(Error::Moved);
             }
@@ -304,7 +287,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 Box::pin(self.check_unused(set, key, &read, id)).await?;
                 lineage.has_given_ids = true;
             }
-            self.make_way(set, key, read.head(), is_null).await?;
+            self.make_way(set, key, &read, is_null).await?;
             let kind = match record.kind() {
                 Kind::Tombstone => Kind::Marker,
                 kind => kind,
@@ -312,10 +295,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let fields = Fields { kind, lineage, ..record.fields() };
             let own = Value { record: Record::encode(&fields), copy: copy.clone() };
             let base = read.certificate();
-            let wish = move |head: Option<&Head>| match head.map(certificate_of) == base {
-                true => Wish::Write,
-                false => Wish::Refuse,
+            let has_ended = read.head().is_none_or(|(_, record)| is_end(record));
+            let wish = move |head: Option<&Head>| match head {
+                Some((_, record)) if has_ended && is_bridge(record) => Wish::Write,
+                head if head.map(certificate_of) == base => Wish::Write,
+                _ => Wish::Refuse,
             };
+            self.confirm_bucket(set, key, &own.record).await?;
             let (ground, found) = (self.ground(set, key).await?, read.found.clone());
             self.claim(set, &mut unnamed, ground.epoch).await?;
             let mut update = Update::new(ground, key.clone(), own.clone(), &found, wish);
@@ -424,72 +410,34 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         set: SetIndex,
         key: &Key,
         record: Record,
-        found: Found,
+        mut found: Found,
         wish: impl Fn(Option<&Head>) -> Wish + 'static,
     ) -> Result<()> {
         let form = record.form();
-        let own = Value { record, copy: None };
-        let ground = self.ground(set, key).await?;
-        let mut update = Update::new(ground, key.clone(), own, &found, wish);
-        let (outcome, asked) =
-            self.run_write(set, key, &mut update, &mut Unnamed::nothing()).await?;
-        match outcome {
-            Outcome::Written(_) => {
-                self.spread_certificate(set, key.clone(), form, update, asked);
-                Ok(())
+        let (own, wish) = (Value { record, copy: None }, Rc::new(wish));
+        for _ in 0..MAPS_MAX {
+            let (ground, wish) = (self.ground(set, key).await?, Rc::clone(&wish));
+            let wish = move |head: Option<&Head>| wish(head);
+            let mut update = Update::new(ground, key.clone(), own.clone(), &found, wish);
+            let (outcome, asked) =
+                self.run_write(set, key, &mut update, &mut Unnamed::nothing()).await?;
+            match outcome {
+                Outcome::Written(_) => {
+                    self.spread_certificate(set, key.clone(), form, update, asked);
+                    return Ok(());
+                }
+                Outcome::Nothing | Outcome::Refused(_) => return Ok(()),
+                Outcome::Busy => break,
+                Outcome::Ended(ended) => {
+                    self.take_newer_map(set, ended, "take new versions").await?
+                }
             }
-            Outcome::Nothing | Outcome::Refused(_) => Ok(()),
-            Outcome::Busy => Err(Error::Busy),
-            Outcome::Ended(ended) => Err(self.error_of(set, ended, "take new versions")),
-        }
-    }
-
-    /// Has the slot decided for `operation` although its payload is gone, if that may have been chosen.
-    pub(in crate::object) async fn decide_without_payload(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        slot: Slot,
-        base: Option<Certificate>,
-        operation: OperationId,
-    ) -> Result<()> {
-        let ground = self.ground(set, key).await?;
-        let proposal = Proposal::new(ground, key.clone(), slot, base, None, false);
-        let mut proposal = proposal.despite_loss(operation);
-        let (outcome, _) = self.run(set, Waiter::Upkeep, &mut proposal).await;
-        match outcome {
-            Ok(()) => {
-                let certificate = proposal.certificate().expect("it is decided");
-                self.certify(set, key, certificate, false).await;
-                Ok(())
+            found = self.read_key_here(set, key).await?.found;
+            if is_sealed(found.head.as_ref()) {
+                return Err(Error::Moved);
             }
-            Err(Ended::Passed(..) | Ended::Nothing) => Err(Error::Busy),
-            Err(ended) => Err(self.error_of(set, ended, "decide a lost version")),
         }
-    }
-
-    /// The operation that was decided in `slot`, which follows `base`; `None` if no drive says so any
-    /// more.
-    pub(in crate::object) async fn winner(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        slot: Slot,
-        base: Option<Certificate>,
-    ) -> Result<Option<OperationId>> {
-        let ground = self.ground(set, key).await?;
-        let mut proposal = Proposal::new(ground, key.clone(), slot, base, None, false);
-        let (outcome, _) = self.run(set, Waiter::Upkeep, &mut proposal).await;
-        match outcome {
-            Ok(()) => {
-                let certificate = proposal.certificate().expect("it is decided");
-                self.certify_in_background(set, key.clone(), certificate);
-                Ok(Some(certificate.operation))
-            }
-            Err(Ended::Passed(at, record)) => Ok((at == slot).then(|| record.operation())),
-            Err(Ended::Nothing) => Err(Error::Busy),
-            Err(ended) => Err(self.error_of(set, ended, "tell of a version")),
-        }
+        Err(Error::Busy)
     }
 
     /// Waits for the drives that have not answered yet, then tells all of them what was decided. Where only

@@ -123,6 +123,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 renewed = self.renew_map(set).await;
             }
         }
+        if renewed.is_ok() {
+            renewed = self.catch_up(one.to, one.from).await;
+        }
         // Only of the assignment that was there before the maps: whoever has these knows it.
         let change = |now: &Assignment| {
             (now.number == seen.number).then(|| match renewed {

@@ -35,7 +35,7 @@ const SPACES: [Keyspace; 4] =
 /// What a walk over the seals of a set came to.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Followed {
-    /// Seals that had payload.
+    /// Seals that were worked on.
     pub seals: u64,
     /// Those whose payload was brought home, or needed by nobody.
     pub ended: u64,
@@ -56,7 +56,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 let prefix = Key::new(space, incarnation, b"");
                 let mut range = Range::all(set, prefix).with_markers().with_seals();
                 loop {
-                    let seals = self.next_seals(&mut range).await?;
+                    let seals = self.next_seals(set, &mut range).await?;
                     if seals.is_empty() {
                         break;
                     }
@@ -81,12 +81,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(followed)
     }
 
-    /// The next seals with payload.
-    async fn next_seals(&self, range: &mut Range) -> Result<Vec<(Key, Record)>> {
+    /// The next seals that have payload, or will be purged once they are over.
+    async fn next_seals(&self, set: SetIndex, range: &mut Range) -> Result<Vec<(Key, Record)>> {
         let mut seals = Vec::new();
         while seals.len() < IN_FLIGHT {
             let Some((key, record)) = range.next_here(self).await? else { break };
-            if record.kind() == Kind::Moved && record.payload_count() > 0 {
+            if record.kind() == Kind::Moved
+                && (record.payload_count() > 0 || self.generation(set) > 0)
+            {
                 seals.push((key, record));
             }
         }
@@ -113,15 +115,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
             }
             let operation = head.map_or(seal.operation(), |record| record.operation());
-            let orphan = Orphan {
-                payload: seal.payload(0).payload,
+            let orphan = seal.payloads().next().map(|layout| Orphan {
+                payload: layout.payload,
                 key: key.clone(),
                 operation,
                 former_life: true,
                 sealed: true,
                 idle: std::time::Duration::ZERO,
-            };
-            if self.needs_orphan(home, &orphan).await? {
+            });
+            if let Some(orphan) = orphan
+                && self.needs_orphan(home, &orphan).await?
+            {
                 return Ok(false);
             }
         }

@@ -6,6 +6,7 @@
 
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex};
+use basalt_net::lookup::Found;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
 use futures_util::future::join_all;
@@ -53,7 +54,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return Ok(Absence::Certain);
         }
         let now = self.assignment().await?;
-        Ok(match now.move_to(set) {
+        let mut moving = now.move_to(set);
+        if moving.is_some() && self.generation(set) > 1 {
+            // What came by an earlier move may be purged here, and still sealed over there.
+            let partition = Box::pin(self.partition_of_key(key)).await?;
+            moving =
+                moving.filter(|one| partition.is_some_and(|of| one.partitions.contains(&of.0)));
+        }
+        Ok(match moving {
             Some(one) => {
                 Absence::Elsewhere(Source { from: one.from, home: set, is_open: one.is_open })
             }
@@ -78,14 +86,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let there = over_there.read_head_here(from, key, start(from), copy).await?;
         let Some((_, record)) = there.head() else { return Ok(read) };
         let Some(Sealed { head, .. }) = sealed(record) else {
-            return Ok(KeyRead { is_elsewhere: true, epoch: None, ..there });
+            let found = Found { generation: read.found.generation, ..there.found };
+            return Ok(KeyRead { found, is_elsewhere: true, epoch: None, ..there });
         };
         let home = source.home;
         let now = self.read_head_here(home, key, start(home), copy).await?;
         if now.head().is_some() {
             return Ok(now);
         }
-        self.bring_over(home, key, &head).await?;
+        self.bring_over(home, key, &head, &read).await?;
         Ok(read.with_head(head))
     }
 
@@ -120,7 +129,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             if read.head().is_some() {
                 return Ok(read);
             }
-            self.bring_over(source.home, key, &head).await?;
+            self.bring_over(source.home, key, &head, &read).await?;
             return Ok(read.with_head(head));
         }
         Err(Error::Busy)
@@ -188,7 +197,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     /// Has W drives of the key's new set know what its log ended with.
-    async fn bring_over(&self, home: SetIndex, key: &Key, head: &Head) -> Result<()> {
-        self.hand_on(home, key.clone(), head, "take a key over").await
+    async fn bring_over(
+        &self,
+        home: SetIndex,
+        key: &Key,
+        head: &Head,
+        absent: &KeyRead,
+    ) -> Result<()> {
+        self.hand_on(home, key.clone(), head, absent.found.generation, "take a key over").await
     }
 }

@@ -176,7 +176,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.change_map(set, change).await
     }
 
-    async fn change_map(
+    pub(in crate::object) async fn change_map(
         &self,
         set: SetIndex,
         change: impl FnOnce(&mut SetMap) -> Result<()>,

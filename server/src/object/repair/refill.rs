@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use basalt_engine::generation::has_expired;
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Certificate, Reply, Request};
 use basalt_engine::seam::Runtime;
@@ -40,12 +41,19 @@ pub struct Compared {
     pub lacking: u64,
 }
 
+/// A head that all others have settled, and the generation under which one of them said so.
+struct AtRest {
+    slot: Slot,
+    record: Record,
+    seen: u32,
+}
+
 /// How far the newcomer has come with a key.
 enum Handed {
     /// It has everything.
     Entirely,
     /// Its shards are to be rebuilt before it learns the record, as in any write.
-    NeedsShards(Key, Slot, Record),
+    NeedsShards(Key, AtRest),
     /// It has to be settled.
     Not(Key),
 }
@@ -94,8 +102,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             match handed {
                 Handed::Entirely => None,
                 Handed::Not(key) => Some(key),
-                Handed::NeedsShards(key, slot, record) => {
-                    let is_there = self.hand_on_payload(set, newcomer, &key, slot, &record).await;
+                Handed::NeedsShards(key, head) => {
+                    let is_there = self.hand_on_payload(set, newcomer, &key, &head).await;
                     (!is_there).then_some(key)
                 }
             }
@@ -111,13 +119,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         key: Key,
         told: Told,
     ) -> Handed {
-        let Some((slot, record)) = self.record_at_rest(set, newcomer, &key, &told).await else {
+        let Some(head) = self.record_at_rest(set, newcomer, &key, &told).await else {
             return Handed::Not(key);
         };
-        if record.payloads().any(|layout| !layout.is_co_staged()) {
-            return Handed::NeedsShards(key, slot, record);
+        if head.record.payloads().any(|layout| !layout.is_co_staged()) {
+            return Handed::NeedsShards(key, head);
         }
-        match self.teach_newcomer(set, newcomer, &key, slot, &record, &[]).await {
+        match self.teach_newcomer(set, newcomer, &key, &head, &[]).await {
             true => Handed::Entirely,
             false => Handed::Not(key),
         }
@@ -130,7 +138,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         newcomer: DriveIndex,
         key: &Key,
         told: &Told,
-    ) -> Option<(Slot, Record)> {
+    ) -> Option<AtRest> {
         let slot = rest_of(told, newcomer)?;
         let others = told.keys().copied().filter(|drive| *drive != newcomer);
         let source = others.min_by_key(|drive| self.mailbox().away(set, *drive))?;
@@ -141,7 +149,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         // Whatever came since has to be settled.
         let [held] = &digest.slots[..] else { return None };
         let (_, record) = held.accepted.clone()?;
-        (held.slot == slot && held.settled).then_some((slot, record))
+        (held.slot == slot && held.settled).then_some(AtRest {
+            slot,
+            record,
+            seen: digest.generation,
+        })
     }
 
     /// Has the newcomer's shards rebuilt, and then gives it the record. Answers whether it has everything now.
@@ -150,14 +162,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         set: SetIndex,
         newcomer: DriveIndex,
         key: &Key,
-        slot: Slot,
-        record: &Record,
+        head: &AtRest,
     ) -> bool {
+        let record = &head.record;
         let Ok(payloads) = self.payloads_of(key, record).await else { return false };
         let drives = BTreeSet::from([newcomer]);
         let completed = self.complete_shards(set, key, record, &payloads, &drives).await;
         let listed = payloads.get(record.payload_count()..).unwrap_or_default();
-        completed.drives == 1 && self.teach_newcomer(set, newcomer, key, slot, record, listed).await
+        completed.drives == 1 && self.teach_newcomer(set, newcomer, key, head, listed).await
     }
 
     /// Has the newcomer learn a record that all others have settled, and call it settled as well. Answers whether
@@ -167,16 +179,19 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         set: SetIndex,
         newcomer: DriveIndex,
         key: &Key,
-        slot: Slot,
-        record: &Record,
+        head: &AtRest,
         listed: &[Layout],
     ) -> bool {
+        let (slot, record) = (head.slot, &head.record);
         let is_copied = record
             .payloads()
             .next()
             .is_some_and(|layout| layout.is_co_staged() && layout.shard_of(newcomer.0).is_some());
         let copy = if is_copied { self.copy_in_hand(set, record).await } else { None };
         let copy = copy_for(record, newcomer, copy.as_ref());
+        if has_expired(head.seen, self.generation(set)) {
+            return false;
+        }
         let epoch = self.map(set).epoch;
         let learn = Request::Learn { epoch, key: key.clone(), slot, record: record.clone(), copy };
         let learned = self.ask_one(set, newcomer, learn).await;

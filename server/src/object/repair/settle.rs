@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_engine::generation::has_expired;
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{Certificate, Digest, Orphan, Refusal, Reply, Request, SmallShard};
 use basalt_engine::seam::Runtime;
@@ -19,7 +20,7 @@ use crate::object::error::{Error, Result};
 use crate::object::payload::rebuild::rebuild_shards;
 use crate::object::store::Store;
 use crate::object::upload::{State, Upload, object_key, upload_key};
-use crate::object::version::archived_in;
+use crate::object::version::{archived_in, may_have_archives};
 
 /// Orphans that one request asks for.
 const ORPHANS_PAGE: u32 = 256;
@@ -103,6 +104,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if key.space() == Keyspace::Versions {
             self.tend_archive(set, key).await?;
         }
+        let seen = self.generation(set);
         let head = match self.decide_head(set, key).await {
             Err(Error::Unreadable { .. }) if self.consider_loss(set, key).await? => {
                 self.decide_head(set, key).await?
@@ -116,7 +118,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             self.end_what_is_gone(set, key, slot, &record).await?;
         }
         let drives = self.mailbox().drive_count(set);
-        let taught = self.teach(set, key, slot, &record, &digests).await;
+        let taught = self.teach(set, key, slot, &record, &digests, seen).await;
         if self.take_back(set, key, &(slot, record.clone())).await? {
             return Box::pin(self.settle_head(set, key)).await;
         }
@@ -184,7 +186,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.decide_slot(set, key, slot, base).await.map(|_| true)
     }
 
-    /// Gives every drive that answers the head's record and certificate. Returns those that have them.
+    /// Gives every drive that answers the head's record and certificate, as read under the generation `seen`.
+    /// Returns those that have them.
     async fn teach(
         &self,
         set: SetIndex,
@@ -192,6 +195,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         slot: Slot,
         record: &Record,
         digests: &BTreeMap<DriveIndex, Digest>,
+        seen: u32,
     ) -> BTreeSet<DriveIndex> {
         let certificate = Certificate { slot, operation: record.operation() };
         let lacking: Vec<DriveIndex> = digests
@@ -206,6 +210,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let copy = self.copy_in_hand(set, record).await;
         let epoch = self.map(set).epoch;
         knowing.retain(|drive| !lacking.contains(drive));
+        if has_expired(seen, self.generation(set)) {
+            return knowing;
+        }
         let requests = lacking
             .into_iter()
             .map(|drive| {
@@ -503,7 +510,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         head: Option<&(Slot, Record)>,
         orphan: &Orphan,
     ) -> Result<bool> {
-        if head.is_none_or(|(_, record)| record.lineage().is_none()) {
+        if !may_have_archives(head) {
             return Ok(false);
         }
         // A version that is lost needs nothing any more, whether as head or in its archive.

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use super::shown::{Part, Shown};
-use super::{State, Upload, UploadPlace, id_text, new_id};
+use super::{State, Upload, UploadPlace, binding, bound_to, id_text, new_id};
 use crate::object::api::{
     Algorithm, Checksum, Claims, Condition, NewUpload, PartName, Source, StorageClass, UploadInfo,
     Versioning, Written,
@@ -27,6 +27,7 @@ use crate::object::bucket::quota::replaced_bytes;
 use crate::object::error::{Error, Result};
 use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
+use crate::object::key::slot::Winner;
 use crate::object::list::Range;
 use crate::object::metadata::{
     decode_checksums, encode_checksums, encode_checksums_and_parts, encode_metadata,
@@ -198,7 +199,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 room = self.claim_room(names.quota, bytes.saturating_sub(replaced)).await?;
                 let record = self.assemble(names, &upload, &chosen, outcome).await?;
                 let record = record.with_lineage(lineage_after(names.versioning, head.head()));
-                let base = head.certificate();
+                let base = binding(&names.object, &head);
                 upload.state = State::Completing(record.clone(), base);
                 self.write_upload(names, &before, &upload).await?;
                 (record, base)
@@ -258,7 +259,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let slot = loop {
             attempts.next().ok_or(Error::Busy)?;
             let head = self.read_key(set, &names.object).await?;
-            let slot = head.slot_after(base);
+            let (slot, proof) = bound_to(base);
             // By version: tags may have been set on it since.
             if head.live().is_some_and(|live| live.version() == record.version()) {
                 // Whoever had it decided may not have lived to count its shards.
@@ -268,7 +269,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
                 break slot;
             }
-            if head.certificate() == base {
+            if head.next_slot(&names.object) == slot {
                 if !self.is_within_reach(&record).await {
                     return Err(Error::Unreadable { set, short_by: 1 });
                 }
@@ -280,11 +281,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 if ends_what_is_kept {
                     let condition = condition.as_ref().unwrap_or(&Condition::None);
                     (upload, record) = self.complete_anew(names, upload, &head, condition).await?;
-                    base = head.certificate();
+                    base = binding(&names.object, &head);
                     continue;
                 }
                 if record.lineage().is_some() {
-                    self.make_way(set, &names.object, head.head(), is_null).await?;
+                    self.make_way(set, &names.object, &head, is_null).await?;
                 }
                 let write = Write::shared(names.object.clone(), record.clone(), &head);
                 match self.write_key(set, write).await {
@@ -298,20 +299,22 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                     Err(error) => return Err(error),
                 }
             }
-            match self.winner(set, &names.object, slot, base).await? {
-                Some(winner) if winner == record.operation() => {
+            match self.winner(set, &names.object, slot, proof).await? {
+                Winner::Is(winner) if winner == record.operation() => {
                     overwritten = true;
                     break slot;
                 }
-                Some(_) => {
+                Winner::Nobody if head.next_slot(&names.object) < slot => return Err(Error::Busy),
+                // Nobody: its generation is over. The key is not purged while its upload is being completed.
+                Winner::Is(_) | Winner::Nobody => {
                     let Some(condition) = &condition else {
                         self.give_up_completion(names, &upload).await?;
                         return Err(Error::NoSuchUpload);
                     };
                     (upload, record) = self.complete_anew(names, upload, &head, condition).await?;
-                    base = head.certificate();
+                    base = binding(&names.object, &head);
                 }
-                None => {
+                Winner::Forgotten => {
                     self.give_up_completion(names, &upload).await?;
                     return Err(Error::Unknown { set });
                 }
@@ -357,7 +360,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let version = VersionId(operation.0);
         let lineage = lineage_after(names.versioning, head.head());
         let record = Record::encode(&Fields { operation, version, lineage, ..record.fields() });
-        let state = State::Completing(record.clone(), head.certificate());
+        let state = State::Completing(record.clone(), binding(&names.object, head));
         let upload = Upload { state, ..upload };
         self.write_upload(names, &before, &upload).await?;
         Ok((upload, record))

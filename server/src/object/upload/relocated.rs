@@ -21,7 +21,7 @@ use crate::object::error::Result;
 use crate::object::list::Range;
 use crate::object::repair::settle::IN_FLIGHT;
 use crate::object::store::Store;
-use crate::object::version::{archived_in, archives_of};
+use crate::object::version::{archived_in, archives_of, may_have_archives};
 
 /// Payloads that one page asks of a drive.
 const PAGE_PAYLOADS: u32 = 1024;
@@ -134,20 +134,22 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     /// The payloads that the key's versions list; `None` where that cannot be said: one that is lost
-    /// keeps what it had, and a key without any has none that could have listed them.
+    /// keeps what it had, and where nothing was ever purged the key of a deleted object is not absent.
     pub(in crate::object) async fn payloads_listed(
         &self,
         set: SetIndex,
         object: &Key,
     ) -> Result<Option<BTreeSet<PayloadId>>> {
-        let Some((_, record)) = self.decide_head(set, object).await? else { return Ok(None) };
-        if record.kind() == Kind::Lost {
-            return Ok(None);
-        }
-        let listed = self.payloads_of(object, &record).await?;
+        let head = self.decide_head(set, object).await?;
+        let listed = match &head {
+            None if self.generation(set) <= 1 => return Ok(None),
+            None => Vec::new(),
+            Some((_, record)) if record.kind() == Kind::Lost => return Ok(None),
+            Some((_, record)) => self.payloads_of(object, record).await?,
+        };
         let mut listed: BTreeSet<PayloadId> =
             listed.into_iter().map(|layout| layout.payload).collect();
-        if record.lineage().is_some() {
+        if may_have_archives(head.as_ref()) {
             let (archived, is_all) = self.payloads_archived(set, object).await?;
             if !is_all {
                 return Ok(None);

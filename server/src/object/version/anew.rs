@@ -55,7 +55,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             let shown = (keeps_versions || version.record.lineage().is_some()).then_some(marker);
             // Where the version stands: its archive, or the key of which it is the head.
             let (at, before) = match &version.archived {
-                Some(archived) => (version.which.archive(key), archived),
+                Some(archived) => (version.key(key.clone()), archived),
                 None => (key.clone(), &head),
             };
             let record = &version.record;

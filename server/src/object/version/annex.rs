@@ -144,7 +144,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             else {
                 return Ok(());
             };
-            self.make_way(set, key, read.head(), false).await?;
+            self.make_way(set, key, &read, false).await?;
             let operation = OperationId(self.runtime().random_u128());
             let again = Record::encode(&Fields { operation, ..head.fields() });
             match self.write_key(set, Write::shared(key.clone(), again, &read)).await {

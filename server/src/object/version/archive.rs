@@ -20,8 +20,8 @@ use bytes::Bytes;
 
 use super::annex::check_removal;
 use super::{
-    Removal, VersionName, Which, archive_slot, archived_in, archives_of, has_given_ids, is_null,
-    must_be_kept,
+    Removal, VersionName, Which, archive_slot, archived_in, archives_of, generation_of,
+    has_given_ids, is_null, must_be_kept,
 };
 use crate::object::api::{Condition, Versioning};
 use crate::object::error::{Error, Result};
@@ -34,6 +34,8 @@ use crate::object::store::Store;
 #[derive(Clone, Debug)]
 pub(in crate::object) struct Version {
     pub which: Which,
+    /// Of its slot in the object's key.
+    pub generation: u32,
     pub record: Record,
     /// Its archive as it was read; `None`: the version is the head of its key.
     pub archived: Option<KeyRead>,
@@ -47,6 +49,7 @@ impl Version {
         let (slot, record) = read.head()?;
         record.kind().is_version().then(|| Self {
             which: Which::of(*slot, record),
+            generation: slot.generation,
             record: record.clone(),
             archived: None,
             copy: read.copy.clone(),
@@ -56,7 +59,7 @@ impl Version {
     /// Where its record stands, for the object's key `object`.
     pub(in crate::object) fn key(&self, object: Key) -> Key {
         match self.archived {
-            Some(_) => self.which.archive(&object),
+            Some(_) => self.which.archive(&object, self.generation),
             None => object,
         }
     }
@@ -99,15 +102,16 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let removal = read.head().and_then(|(_, record)| Removal::of(record));
         let Some(removal) = removal else { return Ok(Version::of_head(read)) };
         let Some(current) = removal.current else { return Ok(None) };
-        if let Some(version) = self.archived_version(set, key, current, copy).await? {
+        let generation = read.slot().generation;
+        if let Some(version) = self.archived_version(set, key, generation, current, copy).await? {
             return Ok(Some(version));
         }
         if let Some(now) = self.head_since(set, key, read).await? {
             return Box::pin(self.current_version(set, key, &now, copy)).await;
         }
         // It was removed as the record that names it was being decided.
-        match self.newest_archived(set, key, removal.which).await? {
-            Some(which) => self.archived_version(set, key, which, copy).await,
+        match self.newest_archived(set, key, generation, removal.which).await? {
+            Some(which) => self.archived_version(set, key, generation, which, copy).await,
             None => Ok(None),
         }
     }
@@ -117,10 +121,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         set: SetIndex,
         key: &Key,
+        generation: u32,
         which: Which,
         copy: bool,
     ) -> Result<Option<Version>> {
-        let archive = which.archive(key);
+        let archive = which.archive(key, generation);
+        if generation_of(&archive) != generation {
+            return Ok(None);
+        }
         let drives = self.mailbox().drive_count(set) as u64;
         let start = DriveIndex((self.runtime().random_u64() % drives) as u8);
         let read = self.read_head(set, &archive, start, copy).await?;
@@ -128,7 +136,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return Ok(None);
         };
         let (record, copy) = (record.clone(), read.copy.clone());
-        Ok(Some(Version { which, record, archived: Some(read), copy }))
+        Ok(Some(Version { which, generation, record, archived: Some(read), copy }))
     }
 
     /// The version of that name, wherever it is, given the head of its key.
@@ -164,7 +172,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if is_removed || is_replaced {
             return Ok(None);
         }
-        let version = self.archived_version(set, key, which, copy).await?;
+        let version = self.archived_version(set, key, slot.generation, which, copy).await?;
         match version.filter(|version| version.name() == name) {
             Some(version) => Ok(Some(version)),
             None => match self.head_since(set, key, read).await? {
@@ -183,7 +191,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         name: VersionName,
     ) -> Result<Option<Which>> {
         if let VersionName::Id { slot, version } = name
-            && let Some(there) = self.archived_version(set, key, Which::Of(slot), false).await?
+            && let Some(there) =
+                self.archived_version(set, key, slot.generation, Which::Of(slot), false).await?
             && there.record.version() == version
         {
             return Ok(Some(there.which));
@@ -222,7 +231,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         record: &Record,
     ) -> Result<()> {
         if let Some(removal) = Removal::of(record) {
-            return self.finish_removal(set, key, removal).await;
+            return self.finish_removal(set, key, slot.generation, removal).await;
         }
         match record.lineage() {
             Some(_) if record.kind().is_version() && is_null(record) => {
@@ -237,6 +246,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         set: SetIndex,
         key: &Key,
+        generation: u32,
         except: Which,
     ) -> Result<Option<Which>> {
         self.take_over_all(set, &archives_of(key)).await?;
@@ -246,7 +256,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         // A listing may look for what is current, and this is a listing.
         while let Some((archive, slot, _)) = Box::pin(archives.next_slot(self)).await? {
             match archived_in(&archive) {
-                Some((_, which)) if which == except => {}
+                Some((_, which)) if which == except || generation_of(&archive) != generation => {}
                 Some((_, Which::Null)) => null = Some(slot),
                 Some((_, Which::Of(of))) => {
                     let null_is_newer = null.is_some_and(|null| null > archive_slot(of));
@@ -295,21 +305,21 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(named.is_some_and(|named| named.record.version() == record.version()))
     }
 
-    /// Whatever has to be before a version may be proposed in the slot after `head`, with the lineage
+    /// Whatever has to be before a version may be proposed after the head that was `read`, with the lineage
     /// that [`lineage_after`] gives it.
     pub(in crate::object) async fn make_way(
         &self,
         set: SetIndex,
         key: &Key,
-        head: Option<&Head>,
+        read: &KeyRead,
         own_is_null: bool,
     ) -> Result<()> {
-        let Some((slot, record)) = head else { return Ok(()) };
+        let Some((slot, record)) = read.head() else { return Ok(()) };
         if let Some(removal) = Removal::of(record) {
-            self.finish_removal(set, key, removal).await?;
+            self.finish_removal(set, key, slot.generation, removal).await?;
         }
         if must_be_kept(record, own_is_null) {
-            self.archive(set, key, *slot, record).await?;
+            self.archive(set, key, *slot, record, read.found.generation).await?;
         }
         Ok(())
     }
@@ -327,20 +337,21 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         condition.check(current.filter(|record| record.kind().is_live()))
     }
 
-    /// Archives what was decided in `slot` of `key`, on W drives at least.
+    /// Archives what was decided in `slot` of `key`, and was its head under the generation `seen`, on W drives at least.
     pub(in crate::object) async fn archive(
         &self,
         set: SetIndex,
         key: &Key,
         slot: Slot,
         record: &Record,
+        seen: u32,
     ) -> Result<()> {
         let is_one = record.kind().is_version() || record.kind() == Kind::Tombstone;
         assert!(is_one, "{:?} in {slot:?} of {key:?} is no version to be archived", record.kind());
         // Shards and copies are where the head's record put them, and stay there.
-        let archive = Which::of(slot, record).archive(key);
+        let archive = Which::of(slot, record).archive(key, slot.generation);
         let head = (archive_slot(slot), record.clone());
-        self.hand_on(set, archive, &head, "keep the former version").await
+        self.hand_on(set, archive, &head, seen, "keep the former version").await
     }
 
     /// Has a tombstone decided in the archive of a removed version: what a late writer archives stays
@@ -349,9 +360,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         set: SetIndex,
         key: &Key,
+        generation: u32,
         removal: Removal,
     ) -> Result<()> {
-        let archive = removal.which.archive(key);
+        let archive = removal.which.archive(key, generation);
         let read = self.read_key(set, &archive).await?;
         self.end(set, &archive, &read, removal.at.slot).await
     }
@@ -402,7 +414,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         key: &Key,
         slot: Slot,
     ) -> Result<()> {
-        let archive = Which::Null.archive(key);
+        let archive = Which::Null.archive(key, slot.generation);
         let read = self.read_key(set, &archive).await?;
         let older = |(at, record): &&Head| *at < archive_slot(slot) && record.kind().is_version();
         if read.head().filter(older).is_none() {
@@ -433,7 +445,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             *refused.borrow_mut() = check_removal(record, now_ms);
             refused.borrow().is_ok()
         };
-        self.end_if(set, &version.which.archive(key), read, *at, may_end).await?;
+        self.end_if(set, &version.key(key.clone()), read, *at, may_end).await?;
         refusal.replace(Ok(()))
     }
 
@@ -445,12 +457,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         key: &Key,
         read: &KeyRead,
     ) -> Result<()> {
-        let Some((_, record)) = read.head() else { return Ok(()) };
+        let Some((slot, record)) = read.head() else { return Ok(()) };
         let Some(removal) = Removal::of(record) else { return Ok(()) };
-        if self.newest_archived(set, key, removal.which).await?.is_some() {
+        if self.newest_archived(set, key, slot.generation, removal.which).await?.is_some() {
             return Ok(());
         }
-        self.finish_removal(set, key, removal).await?;
+        self.finish_removal(set, key, slot.generation, removal).await?;
         let record = self.tombstone().with_lineage(Some(Lineage::default()));
         match self.write_key(set, Write::shared(key.clone(), record, read)).await {
             Err(Error::Busy) => Ok(()),
@@ -462,10 +474,19 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// still the head know how that was described last.
     pub(in crate::object) async fn tend_archive(&self, set: SetIndex, archive: &Key) -> Result<()> {
         let Some((key, which)) = archived_in(archive) else { return Ok(()) };
+        let seen = self.generation(set);
         let Some((slot, record)) = self.decide_head(set, &key).await? else { return Ok(()) };
+        if generation_of(archive) != slot.generation {
+            // A log goes on in a later generation only when no version is left. A seal does not say where it is.
+            if generation_of(archive) > slot.generation || record.kind() == Kind::Moved {
+                return Ok(());
+            }
+            let read = self.read_key(set, archive).await?;
+            return self.end(set, archive, &read, read.slot()).await;
+        }
         if let Some(removal) = Removal::of(&record) {
             return match removal.which == which {
-                true => self.finish_removal(set, &key, removal).await,
+                true => self.finish_removal(set, &key, slot.generation, removal).await,
                 false => Ok(()),
             };
         }
@@ -478,7 +499,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         match which {
             Which::Null => self.end_replaced_null(set, &key, slot).await,
-            Which::Of(_) => self.archive(set, &key, slot, &record).await,
+            Which::Of(_) => self.archive(set, &key, slot, &record, seen).await,
         }
     }
 }

@@ -21,7 +21,8 @@ use bytes::Bytes;
 
 use super::archive::Version;
 use super::{
-    Removal, VersionName, Which, archive_slot, archived_in, archives_of, has_given_ids, is_null,
+    Removal, VersionName, Which, archive_slot, archived_in, archives_of, generation_of,
+    has_given_ids, is_null,
 };
 use crate::object::api::{ListVersions, ListedVersion, VersionListing, VersionsFrom};
 use crate::object::error::Result;
@@ -175,7 +176,8 @@ struct Walk {
 /// Archives in order, the next one in view.
 struct Archives {
     range: Range,
-    next: Option<(Key, Which, Slot, Record)>,
+    /// Its object and its generation, too.
+    next: Option<(Key, u32, Which, Slot, Record)>,
 }
 
 /// The key whose versions are being told.
@@ -267,7 +269,11 @@ impl Walk {
         let read = store.read_key(self.set, &key).await?;
         let Some(head) = read.head().filter(|(_, record)| is_entry(record)) else { return Ok(()) };
         let null = match head.1.lineage() {
-            Some(_) => store.archived_version(self.set, &key, Which::Null, false).await?,
+            Some(_) => {
+                store
+                    .archived_version(self.set, &key, head.0.generation, Which::Null, false)
+                    .await?
+            }
             None => None,
         };
         let null = null.and_then(|null| Some((null.archived?.slot(), null.record)));
@@ -285,6 +291,10 @@ impl Walk {
                 .as_ref()
                 .map(|(slot, _)| Slot { generation: head.0.generation, sequence: slot.generation }),
         };
+        // All that the key has now is newer than a version of an earlier generation.
+        if below.is_some_and(|below| below.generation < head.0.generation) {
+            return Ok(());
+        }
         self.open_key(store, key.clone(), head, below).await?;
         match below {
             Some(_) => {
@@ -296,7 +306,8 @@ impl Walk {
             None => {}
         }
         store.take_over_all(self.set, &archives_of(&key)).await?;
-        let after = below.map(|below| ListAfter::Key(Which::Of(below).archive(&key)));
+        let after =
+            below.map(|below| ListAfter::Key(Which::Of(below).archive(&key, below.generation)));
         let range = Range::from(self.set, archives_of(&key), after).with_markers().with_seals();
         let range = range.in_pages_of(self.page_keys + 2);
         self.archives = Some(Archives { range, next: None });
@@ -394,7 +405,7 @@ impl Walk {
     async fn take_archive<M: Mailbox, R: Runtime>(&mut self, store: &Store<M, R>) -> Result<()> {
         let open = self.open.as_mut().expect("a key is open");
         let next = match &mut self.archives {
-            Some(archives) => archives.next_of(store, &open.key).await?,
+            Some(archives) => archives.next_of(store, &open.key, open.below.generation).await?,
             None => None,
         };
         match next {
@@ -439,11 +450,12 @@ impl OpenKey {
 }
 
 impl Archives {
-    /// The next archive if it is of `object`; those of keys before it are dead.
+    /// The next archive if it is of `object`; those of keys before it, and of other generations, say nothing.
     async fn next_of<M: Mailbox, R: Runtime>(
         &mut self,
         store: &Store<M, R>,
         object: &Key,
+        generation: u32,
     ) -> Result<Option<(Which, Slot, Record)>> {
         loop {
             if self.next.is_none() {
@@ -451,15 +463,16 @@ impl Archives {
                     return Ok(None);
                 };
                 let Some((of, which)) = archived_in(&key) else { continue };
-                self.next = Some((of, which, slot, record));
+                self.next = Some((of, generation_of(&key), which, slot, record));
             }
             match self.next.as_ref().map(|(of, ..)| of.cmp(object)) {
                 Some(std::cmp::Ordering::Greater) => return Ok(None),
                 Some(std::cmp::Ordering::Equal) => {
-                    return Ok(self
-                        .next
-                        .take()
-                        .map(|(_, which, slot, record)| (which, slot, record)));
+                    if let Some((_, of, which, slot, record)) = self.next.take()
+                        && of == generation
+                    {
+                        return Ok(Some((which, slot, record)));
+                    }
                 }
                 _ => self.next = None,
             }

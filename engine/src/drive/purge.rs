@@ -1,0 +1,161 @@
+//! A drive's part in the purge (`docs/protocol.md`, "Purge"): telling what is spent, and forgetting it.
+//!
+//! Invariants:
+//! - A key is told to be spent only when that is durable, its certificate included.
+//! - A key is purged only under the map of who asks for it, and only if nothing has happened to it since.
+//! - A drive that was left behind by its set never has both its old keys and a present map.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::protocol::push_freed;
+use super::scan::{Selection, page_limit};
+use super::{Drive, State};
+use crate::acceptor::KeyState;
+use crate::error::{Error, Result};
+use crate::format::Entry;
+use crate::generation::is_left_behind;
+
+use crate::index::memory::Needs;
+use crate::journal::Mutation;
+use crate::request::{Digest, Reply, ScanEntry, SetMap};
+use crate::seam::{Runtime, Storage};
+use crate::turns::AT_ONCE;
+use crate::units::{Epoch, Incarnation, Key, Slot};
+
+/// Keys of one mutation: the longest ones fit a batch of a small journal.
+const PURGED_AT_ONCE: usize = 32;
+
+impl<R: Runtime, S: Storage> Drive<R, S> {
+    pub(super) async fn spent(
+        self: &Rc<Self>,
+        epoch: Epoch,
+        after: Option<Key>,
+        limit: u32,
+    ) -> Result<Reply> {
+        if let Some(refused) = self.refuse_epoch(epoch) {
+            return Ok(refused);
+        }
+        let spent = self.scan_spent(after, limit).await?;
+        Ok(self.refuse_epoch(epoch).unwrap_or(spent))
+    }
+
+    /// Unlike other scans, it leaves out what has changed between being found and being looked at.
+    async fn scan_spent(self: &Rc<Self>, mut after: Option<Key>, limit: u32) -> Result<Reply> {
+        let limit = page_limit(limit);
+        let (mut entries, mut more) = (Vec::new(), true);
+        while more && entries.len() < limit {
+            let count = AT_ONCE.min(limit - entries.len());
+            let keys = self.keys_of(Selection::Spent, after.as_ref(), count).await?;
+            (more, after) = (keys.len() == count, keys.last().cloned());
+            self.recall(&Needs { keys: &keys, ..Needs::default() }).await?;
+            entries.extend(keys.into_iter().filter_map(|key| {
+                let state = self.state.borrow();
+                state.index.key(&key).filter(|known| known.is_spent())?;
+                let newest = state.digest(&key).0.slots.pop()?;
+                Some(ScanEntry {
+                    key,
+                    slot: newest.slot,
+                    certified: newest.certified,
+                    settled: newest.settled,
+                    has_shards: newest.has_shards,
+                })
+            }));
+            self.leave_a_turn().await;
+        }
+        // No other answer waits for certificates.
+        self.durable(self.journal.last()).await?;
+        Ok(Reply::Scanned { entries, more })
+    }
+
+    pub(super) async fn purge(
+        self: &Rc<Self>,
+        epoch: Epoch,
+        spent: &[(Key, Slot)],
+    ) -> Result<Reply> {
+        for spent in spent.chunks(PURGED_AT_ONCE) {
+            let keys: Vec<Key> = spent.iter().map(|(key, _)| key.clone()).collect();
+            let may_go = |map: &SetMap, at: usize, known: &KeyState| {
+                map.epoch == epoch && known.may_be_purged(spent[at].1)
+            };
+            self.forget(&keys, may_go).await?;
+        }
+        self.durable(self.journal.last()).await?;
+        Ok(self.refuse_epoch(epoch).unwrap_or(Reply::Done))
+    }
+
+    /// Forgets those of `keys` that `may_go`, which is told their place among them.
+    async fn forget(
+        self: &Rc<Self>,
+        keys: &[Key],
+        may_go: impl Fn(&SetMap, usize, &KeyState) -> bool,
+    ) -> Result<()> {
+        let bound = |state: &State| {
+            let entries = keys.iter().map(|key| 1 + state.frees_at_most(key)).sum();
+            (entries, keys.iter().map(|key| key.as_bytes().len()).sum())
+        };
+        let room = self.reserve(&Needs { keys, ..Needs::default() }, bound).await?;
+        let (mut mutation, number) = (Mutation::default(), self.journal.last() + 1);
+        for (at, key) in keys.iter().enumerate() {
+            let mut state = self.state.borrow_mut();
+            if state.index.key(key).is_some_and(|known| may_go(&state.superblock.map, at, known)) {
+                let freed = state.index.purge(key);
+                state.index.set_mutation(key, number);
+                mutation.push(&Entry::KeySet { key: key.clone(), state: Bytes::new() });
+                push_freed(&mut mutation, &freed);
+                state.release(freed, number);
+            }
+        }
+        self.append_if_any(room, mutation, number);
+        self.leave_a_turn().await;
+        Ok(())
+    }
+
+    pub(super) fn closed(&self, after: Option<Incarnation>, limit: u32) -> Reply {
+        let state = self.state.borrow();
+        let rest = state.index.counts.closed().filter(|bucket| Some(*bucket) > after);
+        Reply::Closed(rest.take(page_limit(limit)).collect())
+    }
+
+    fn refuse_epoch(&self, epoch: Epoch) -> Option<Reply> {
+        let refusal = self.state.borrow().superblock.map.refuse(epoch)?;
+        Some(Reply::Refused { refusal, digest: Digest::default() })
+    }
+
+    /// A drive that turns out to be left behind says nothing more, until it is opened anew and rejoins.
+    pub(super) fn fence_if_left_behind(&self, map: &SetMap) -> Result<()> {
+        if !is_left_behind(self.id(), self.map().generation, map) {
+            return Ok(());
+        }
+        let error = Error::Unavailable {
+            reason: "its set has purged deleted keys without it; it has to join anew",
+        };
+        self.fence(error.clone());
+        Err(error)
+    }
+
+    /// Has a drive that is not in use take over a map in which it does not vote. If it was left behind it forgets
+    /// all keys first. Its shards stay, for the records that it will be taught.
+    pub async fn rejoin(self: &Rc<Self>, map: SetMap) -> Result<()> {
+        if let Some(damage) = self.damaged() {
+            return Err(damage);
+        }
+        let mut after = None;
+        let mut has_more = is_left_behind(self.id(), self.map().generation, &map);
+        while has_more {
+            let Reply::Scanned { entries, more } =
+                self.scan(Selection::All, after, u32::MAX).await?
+            else {
+                unreachable!("a scan is answered so")
+            };
+            let keys: Vec<Key> = entries.into_iter().map(|entry| entry.key).collect();
+            for keys in keys.chunks(PURGED_AT_ONCE) {
+                self.forget(keys, |_, _, _| true).await?;
+            }
+            (has_more, after) = (more, keys.last().cloned());
+        }
+        self.durable(self.journal.last()).await?;
+        self.install_map(map).await.map(drop)
+    }
+}

@@ -1,0 +1,53 @@
+//! When a set is purged of what was deleted, and by whom: the node that has the first drive that answers.
+//!
+//! Nothing that is safe depends on the pauses. They keep new maps rare, and a write whose record is on its way has one
+//! of them to learn its outcome.
+
+use std::time::Duration;
+
+use basalt_engine::generation::is_turning;
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::SetIndex;
+use basalt_net::mailbox::Mailbox;
+
+use super::upkeep::{Seats, has_first_that_answers};
+use crate::object::{Purge, Store};
+
+/// Between two rounds. A key is gone in the second round after its deletion.
+pub const PAUSE: Duration = Duration::from_secs(120);
+/// Looks in one pause. After each a round comes early if the last one has left work, or a turn is not finished.
+const LOOKS: u32 = 8;
+
+/// Runs for as long as the core does.
+pub async fn purge_forever<M: Mailbox, R: Runtime>(
+    store: Store<M, R>,
+    set: SetIndex,
+    seats: Seats,
+    pause: Duration,
+) {
+    let mut purge = Purge::new(&store, set);
+    let mut looks_left = LOOKS;
+    loop {
+        store.runtime().clone().sleep(pause / LOOKS).await;
+        looks_left -= 1;
+        if looks_left > 0 && !is_turning(store.generation(set)) {
+            continue;
+        }
+        looks_left = LOOKS;
+        if store.muster(set).await.missing > 0 || !has_first_that_answers(&store, set, &seats).await
+        {
+            continue;
+        }
+        match purge.round().await {
+            Ok(purged) => {
+                if purged.keys > 0 {
+                    tracing::info!(set = set.0, keys = purged.keys, "purged what was deleted");
+                }
+                if purged.has_more {
+                    looks_left = 1;
+                }
+            }
+            Err(error) => tracing::info!(set = set.0, %error, "deleted keys are purged later"),
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! When a core last saw that a bucket is there. Drives forget that they have closed a deleted bucket, so a writer that
+//! has taken long has to know by itself.
+//!
+//! Invariant: nothing is added to a bucket under a generation of a set unless a read has found the bucket that began
+//! when this core knew that generation. Mostly that is the read with which the request began.
+
+use ahash::AHashMap;
+use basalt_engine::record::{Kind, Record};
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::{Incarnation, Key, SetIndex};
+use basalt_net::mailbox::Mailbox;
+
+use crate::object::api::Bucket;
+use crate::object::error::{Error, Result};
+use crate::object::store::Store;
+
+const BUCKETS_MAX: usize = 10_000;
+
+/// Time is counted here in generations that the core has learned, of any set.
+pub(in crate::object) struct Confirmed {
+    now: u64,
+    /// When the generation of each set was learned.
+    sets: Vec<u64>,
+    /// When the last read began that found the bucket, and its name.
+    buckets: AHashMap<Incarnation, (u64, String)>,
+}
+
+impl Confirmed {
+    pub(in crate::object) fn new(sets: usize) -> Self {
+        Self { now: 0, sets: vec![0; sets], buckets: AHashMap::default() }
+    }
+
+    pub(super) fn now(&self) -> u64 {
+        self.now
+    }
+
+    pub(in crate::object) fn note_generation(&mut self, set: SetIndex) {
+        self.now += 1;
+        self.sets[usize::from(set.0)] = self.now;
+    }
+
+    pub(super) fn note_bucket(&mut self, bucket: &Bucket, begun: u64) {
+        if self.buckets.len() >= BUCKETS_MAX {
+            self.buckets.clear();
+        }
+        let known =
+            self.buckets.entry(bucket.incarnation).or_insert_with(|| (begun, bucket.name.clone()));
+        known.0 = known.0.max(begun);
+    }
+}
+
+impl<M: Mailbox, R: Runtime> Store<M, R> {
+    /// To be called after `key` was read, and before `record` is proposed for it.
+    pub(in crate::object) async fn confirm_bucket(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: &Record,
+    ) -> Result<()> {
+        let adds = matches!(record.kind(), Kind::Data | Kind::Marker);
+        if !adds || key.bucket() == Incarnation::default() || self.generation(set) <= 1 {
+            return Ok(());
+        }
+        let name = {
+            let confirmed = self.confirmed().borrow();
+            match confirmed.buckets.get(&key.bucket()) {
+                Some((begun, _)) if *begun >= confirmed.sets[usize::from(set.0)] => return Ok(()),
+                known => known.map(|(_, name)| name.clone()),
+            }
+        };
+        let name = match name {
+            Some(name) => name,
+            None => {
+                Box::pin(self.name_of_bucket(key.bucket())).await?.ok_or(Error::NoSuchBucket)?
+            }
+        };
+        let is_same = Box::pin(self.bucket(&name)).await?.incarnation == key.bucket();
+        if is_same { Ok(()) } else { Err(Error::NoSuchBucket) }
+    }
+}

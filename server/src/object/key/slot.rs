@@ -1,0 +1,107 @@
+//! One slot of a key, for who has no record of its own for it: having decided what may have been chosen there, and
+//! learning who won. Only what a drive holds at that moment is proposed, so it does not matter when the key was read.
+
+use basalt_engine::request::Certificate;
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::{Key, OperationId, SetIndex, Slot};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::proposer::{Ended, Proposal};
+
+use super::asking::Waiter;
+use super::head::MAPS_MAX;
+use crate::object::error::{Error, Result};
+use crate::object::store::Store;
+
+/// Who has a slot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::object) enum Winner {
+    Is(OperationId),
+    Nobody,
+    /// A later slot is decided, and no drive says any more.
+    Forgotten,
+}
+
+impl<M: Mailbox, R: Runtime> Store<M, R> {
+    /// Has the slot decided if anything may have been chosen there. Answers whether it is decided now;
+    /// if not, nothing was chosen in it before this call.
+    pub(in crate::object) async fn decide_slot(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        slot: Slot,
+        base: Option<Certificate>,
+    ) -> Result<bool> {
+        let (ground, key) = (self.ground(set, key).await?, key.clone());
+        let mut proposal = Proposal::new(ground, key.clone(), slot, base, None, false);
+        let (outcome, _) = self.run(set, Waiter::Upkeep, &mut proposal).await;
+        match outcome {
+            Ok(()) => {
+                let certificate = proposal.certificate().expect("it is decided");
+                self.certify(set, &key, certificate, false).await;
+                Ok(true)
+            }
+            Err(Ended::Passed(..)) => Ok(true),
+            Err(Ended::Nothing) => {
+                if let Some(requests) = proposal.abandonment() {
+                    drop(self.mailbox().send(set, requests));
+                }
+                Ok(false)
+            }
+            Err(ended) => {
+                self.take_newer_map(set, ended, "decide a pending version").await.map(|()| true)
+            }
+        }
+    }
+
+    /// Has the slot decided for `operation` although its payload is gone, if that may have been chosen.
+    pub(in crate::object) async fn decide_without_payload(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        slot: Slot,
+        base: Option<Certificate>,
+        operation: OperationId,
+    ) -> Result<()> {
+        let ground = self.ground(set, key).await?;
+        let proposal = Proposal::new(ground, key.clone(), slot, base, None, false);
+        let mut proposal = proposal.despite_loss(operation);
+        let (outcome, _) = self.run(set, Waiter::Upkeep, &mut proposal).await;
+        match outcome {
+            Ok(()) => {
+                let certificate = proposal.certificate().expect("it is decided");
+                self.certify(set, key, certificate, false).await;
+                Ok(())
+            }
+            Err(Ended::Passed(..) | Ended::Nothing) => Err(Error::Busy),
+            Err(ended) => Err(self.error_of(set, ended, "decide a lost version")),
+        }
+    }
+
+    /// What was decided in `slot`, which follows `base`.
+    pub(in crate::object) async fn winner(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        slot: Slot,
+        base: Option<Certificate>,
+    ) -> Result<Winner> {
+        for _ in 0..MAPS_MAX {
+            let ground = self.ground(set, key).await?;
+            let mut proposal = Proposal::new(ground, key.clone(), slot, base, None, false);
+            match self.run(set, Waiter::Upkeep, &mut proposal).await.0 {
+                Ok(()) => {
+                    let certificate = proposal.certificate().expect("it is decided");
+                    self.certify_in_background(set, key.clone(), certificate);
+                    return Ok(Winner::Is(certificate.operation));
+                }
+                Err(Ended::Passed(at, record)) if at == slot => {
+                    return Ok(Winner::Is(record.operation()));
+                }
+                Err(Ended::Passed(..)) => return Ok(Winner::Forgotten),
+                Err(Ended::Nothing) => return Ok(Winner::Nobody),
+                Err(ended) => self.take_newer_map(set, ended, "tell of a version").await?,
+            }
+        }
+        Err(Error::Busy)
+    }
+}

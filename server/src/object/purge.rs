@@ -1,0 +1,233 @@
+//! The purge of one set, round by round: note what is spent on all drives, turn the generation, and have the drives
+//! forget what was noted two turns ago. `docs/protocol.md`, "Purge", says why that is safe.
+//!
+//! Invariant: a key is purged only if it was spent on every drive under a generation that has expired, and is so again,
+//! in the same slot, under the generation in which it is purged. Notes are in memory: who loses them begins anew, and several
+//! may purge at once.
+
+mod buckets;
+mod kept;
+mod spent;
+mod turn;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use basalt_engine::generation::{has_expired, is_turning};
+use basalt_engine::request::{Refusal, Reply, Request};
+use basalt_engine::seam::Runtime;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex};
+use basalt_net::mailbox::Mailbox;
+
+use super::error::{Error, Result};
+use super::key::head::MAPS_MAX;
+use super::store::Store;
+use spent::Spent;
+
+const SPACES: [Keyspace; 5] =
+    [Keyspace::System, Keyspace::Objects, Keyspace::Uploads, Keyspace::Parts, Keyspace::Versions];
+/// Keys of a keyspace that one round notes, at eight bytes each; and those that it looks at only to find that they stay.
+const NOTED_MAX: usize = 1 << 20;
+const KEPT_MAX: usize = 1 << 16;
+/// Keys that are looked up at the same time.
+const IN_FLIGHT: usize = 32;
+
+/// What the purge of a set remembers from round to round.
+pub struct Purge<M: Mailbox, R: Runtime> {
+    store: Store<M, R>,
+    set: SetIndex,
+    /// So that nobody can choose names whose hashes are the same.
+    salt: u128,
+    /// Behind which the next round goes on, in each keyspace.
+    after: [Key; SPACES.len()],
+    noted: Vec<Noted>,
+    /// Buckets that were seen to be deleted, and under which generation.
+    buckets: Vec<(Incarnation, u32)>,
+    buckets_after: Option<Incarnation>,
+}
+
+/// The keys of a range that were spent on all drives.
+struct Noted {
+    generation: u32,
+    after: Key,
+    last: Key,
+    /// Of each key with its slot, ascending.
+    hashes: Vec<u64>,
+}
+
+/// What a round came to.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Purged {
+    pub keys: usize,
+    /// More is spent than one round takes.
+    pub has_more: bool,
+}
+
+/// What stands before all keys of the incarnation in a keyspace: no key has an empty name.
+fn start_of(space: Keyspace, bucket: Incarnation) -> Key {
+    Key::new(space, bucket, b"")
+}
+
+impl<M: Mailbox, R: Runtime> Purge<M, R> {
+    pub fn new(store: &Store<M, R>, set: SetIndex) -> Self {
+        Self {
+            store: store.for_records(),
+            set,
+            salt: store.runtime().random_u128(),
+            after: SPACES.map(|space| start_of(space, Incarnation::default())),
+            noted: Vec::new(),
+            buckets: Vec::new(),
+            buckets_after: None,
+        }
+    }
+
+    /// Needs every drive of the set. Where nothing is spent the map stays as it is.
+    pub async fn round(&mut self) -> Result<Purged> {
+        let (store, set) = (self.store.clone(), self.set);
+        let mut purged = Purged::default();
+        if is_turning(store.generation(set)) {
+            return store.finish_turn(set).await.map(|()| purged);
+        }
+        let generation = store.generation(set);
+        if generation == 0 || store.may_move().await? {
+            return Ok(purged);
+        }
+        // What a round has left that did not come to its end.
+        purged.keys += self.purge_expired().await?;
+        for space in 0..SPACES.len() {
+            purged.has_more |= self.note(space, generation).await?;
+        }
+        self.note_buckets(generation).await?;
+        if !self.noted.is_empty() || !self.buckets.is_empty() {
+            let epoch = store.epoch(set);
+            // A move that begins from now on renews the map, and so comes after this turn or ends it.
+            if !store.may_move().await? {
+                store.turn(set, epoch).await?;
+                purged.keys += self.purge_expired().await?;
+            }
+        }
+        Ok(purged)
+    }
+
+    /// Notes what is spent in the next range of a keyspace. Answers whether that was more than a round takes.
+    async fn note(&mut self, space: usize, generation: u32) -> Result<bool> {
+        let after = self.after[space].clone();
+        let is_of_round =
+            |noted: &Noted| noted.generation == generation && noted.after.space() == after.space();
+        if self.noted.iter().any(is_of_round) {
+            return Ok(false);
+        }
+        let mut noted =
+            Noted { generation, last: after.clone(), after: after.clone(), hashes: Vec::new() };
+        let (mut next, mut kept) = (Some(after), 0);
+        while let Some(after) = next.take_if(|_| noted.hashes.len() < NOTED_MAX && kept < KEPT_MAX)
+        {
+            let mut page = self.store.spent_page(self.set, generation, &after).await?;
+            page.keys.retain(|spent| !self.noted.iter().any(|noted| self.is_among(noted, spent)));
+            let count = page.keys.len();
+            let going = self.store.without_kept(self.set, page.keys).await;
+            kept += count - going.len();
+            noted.hashes.extend(going.iter().map(|spent| self.hash(spent)));
+            if let Some(last) = going.last() {
+                noted.last = last.key.clone();
+            }
+            next = page.next;
+        }
+        self.after[space] = next.unwrap_or_else(|| start_of(SPACES[space], Incarnation::default()));
+        let count = noted.hashes.len();
+        if count > 0 {
+            noted.hashes.sort_unstable();
+            self.noted.push(noted);
+        }
+        Ok(count >= NOTED_MAX)
+    }
+
+    /// Purges what was noted long enough ago. Answers how many keys that were.
+    async fn purge_expired(&mut self) -> Result<usize> {
+        let (set, generation) = (self.set, self.store.generation(self.set));
+        let mut purged = 0;
+        while let Some(noted) =
+            self.noted.first().filter(|noted| has_expired(noted.generation, generation))
+        {
+            let page = self.store.spent_page(set, generation, &noted.after).await?;
+            let keys = page.keys.into_iter().filter(|spent| self.is_among(noted, spent));
+            let keys: Vec<_> = keys.map(|spent| (spent.key, spent.slot)).collect();
+            if !keys.is_empty() {
+                let purge = |epoch| Request::Purge { epoch, keys: keys.clone() };
+                self.store.ask_all(set, generation, purge, done).await?;
+                purged += keys.len();
+            }
+            match page.next.filter(|next| *next < noted.last) {
+                Some(next) => self.noted[0].after = next,
+                None => drop(self.noted.remove(0)),
+            }
+        }
+        self.forget_buckets(generation).await?;
+        Ok(purged)
+    }
+
+    fn hash(&self, spent: &Spent) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.salt, spent).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    fn is_among(&self, noted: &Noted, spent: &Spent) -> bool {
+        noted.after < spent.key
+            && spent.key <= noted.last
+            && noted.hashes.binary_search(&self.hash(spent)).is_ok()
+    }
+}
+
+fn done(reply: Reply) -> Option<()> {
+    matches!(reply, Reply::Done).then_some(())
+}
+
+impl<M: Mailbox, R: Runtime> Store<M, R> {
+    /// Whether logs move between sets, or are about to.
+    async fn may_move(&self) -> Result<bool> {
+        if !self.has_grown() {
+            return Ok(false);
+        }
+        let now = self.present_assignment().await?;
+        Ok(now.sets() < self.sets().count() || !now.moves().is_empty() || now.begun().is_some())
+    }
+
+    /// What every drive of the set answers, while all of them vote and the map is of `generation`.
+    async fn ask_all<T>(
+        &self,
+        set: SetIndex,
+        generation: u32,
+        request: impl Fn(Epoch) -> Request,
+        take: impl Fn(Reply) -> Option<T>,
+    ) -> Result<Vec<(DriveIndex, T)>> {
+        for _ in 0..MAPS_MAX {
+            if self.generation(set) != generation {
+                break;
+            }
+            let requests =
+                self.voting_drives(set).iter().map(|drive| (drive, request(self.epoch(set))));
+            let mut replies = self.mailbox().send(set, requests.collect());
+            let (mut answers, mut refusing) = (Vec::new(), DriveSet::EMPTY);
+            while let Some((drive, reply)) = replies.next().await {
+                match reply {
+                    Reply::Refused { refusal, .. } => {
+                        refusing.insert(drive);
+                        if let Refusal::OldEpoch(map) = refusal {
+                            self.learn_map(set, *map);
+                        }
+                    }
+                    reply => answers.extend(take(reply).map(|answer| (drive, answer))),
+                }
+            }
+            match (self.drive_count(set) - answers.len()) as u32 {
+                0 => return Ok(answers),
+                _ if !refusing.is_empty() => self.bring_map(set, refusing).await,
+                short_by => {
+                    return Err(Error::Unavailable { set, action: "purge deleted keys", short_by });
+                }
+            }
+        }
+        Err(Error::Busy)
+    }
+}
