@@ -13,7 +13,7 @@ use std::time::Duration;
 use basalt_engine::Error;
 use basalt_engine::request::{Digest, Reply, Request, SetMap};
 use basalt_engine::sim::WallSkew;
-use basalt_engine::units::{DriveIndex, Epoch, Incarnation, PayloadId, SetIndex};
+use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_net::quorum::Quorums;
 use basalt_server::node::formation::Found;
 use basalt_tests::world::late;
@@ -34,6 +34,7 @@ fn find(
     quorums: fn(usize) -> Quorums,
     adjust: Adjust,
 ) {
+    let adjust = without_generations(adjust);
     let mistaken = |seed| run_with(seed, tamper(), quorums, adjust);
     find_failure(name, mistaken, |seed| run_with(seed, None, Quorums::of, adjust));
 }
@@ -45,8 +46,17 @@ fn find_in_cluster(
     quorums: fn(usize) -> Quorums,
     adjust: Adjust,
 ) {
+    let adjust = without_generations(adjust);
     let mistaken = |seed| run_cluster_with(seed, tamper(), quorums, adjust);
     find_failure(name, mistaken, |seed| run_cluster_with(seed, None, Quorums::of, adjust));
+}
+
+/// Unless a canary asks for them: a wire that lies about maps would be noticed at the first new one.
+fn without_generations(adjust: Adjust) -> impl Fn(&mut Options) + Copy {
+    move |options| {
+        options.purge_pause = None;
+        adjust(options);
+    }
 }
 
 fn find_failure(name: &str, mistaken: impl Fn(u64) -> Ran, right: impl Fn(u64) -> Ran) {
@@ -444,4 +454,54 @@ fn a_clock_that_is_off() {
         |seed| run(seed, 600_000),
         |seed| run(seed, 200_000),
     );
+}
+
+fn churn_with_losses(options: &mut Options) {
+    races(options);
+    options.workload.keys = 4;
+    options.churn();
+    options.faults = vec![Fault::Loss, Fault::Unplug, Fault::Kill];
+    options.strikes = 6;
+}
+
+#[test]
+fn a_drive_that_does_not_purge() {
+    let keeps = lying_requests(|_, drive, request| match request {
+        Request::Purge { epoch, .. } if drive.0 == 0 => Request::Purge { epoch, keys: Vec::new() },
+        other => other,
+    });
+    find("a drive that does not purge", keeps, Quorums::of, churn_with_losses);
+}
+
+/// Drives purge a key as soon as they have told that it is spent, when they are next asked for their closed buckets.
+#[derive(Default)]
+struct Impatient(RefCell<BTreeMap<DriveIndex, Vec<(Key, Slot)>>>);
+
+impl Tamper for Impatient {
+    fn request(&self, host: &SimHost, drive: DriveIndex, request: Request) -> Request {
+        match host.map() {
+            Some(map) if matches!(request, Request::Closed { .. }) => Request::Purge {
+                epoch: map.epoch,
+                keys: self.0.borrow_mut().remove(&drive).unwrap_or_default(),
+            },
+            _ => request,
+        }
+    }
+
+    fn reply(&self, _: &SimHost, drive: DriveIndex, reply: Reply) -> Reply {
+        if let Reply::Scanned { entries, .. } = &reply {
+            let mut told = self.0.borrow_mut();
+            let spent = entries.iter().filter(|entry| entry.settled);
+            told.entry(drive)
+                .or_default()
+                .extend(spent.map(|entry| (entry.key.clone(), entry.slot)));
+        }
+        reply
+    }
+}
+
+#[test]
+fn a_purge_without_generations() {
+    let hasty = || -> Option<Rc<dyn Tamper>> { Some(Rc::new(Impatient::default())) };
+    find("a purge without generations", hasty, Quorums::of, churn_with_losses);
 }

@@ -29,6 +29,8 @@ mod losing;
 mod message;
 #[path = "model/plain.rs"]
 mod plain;
+#[path = "model/purging.rs"]
+mod purging;
 #[path = "model/rules.rs"]
 mod rules;
 #[path = "model/setups.rs"]
@@ -140,5 +142,29 @@ fn canaries() {
         let (states, steps) = (explored.states, found.steps.len());
         println!("{}: D = {drives}, {name}: after {states} states, {steps} steps", canary.name);
         println!("  {}", found.what);
+    }
+}
+
+/// One key is written, deleted and purged over many generations.
+#[test]
+fn purges() {
+    let number = |name: &str| std::env::var(name).ok().and_then(|number| number.parse().ok());
+    let walks = number("BASALT_WALKS").unwrap_or(if is_long() { WALKS_LONG } else { WALKS } / 10);
+    let mut purges = 0;
+    for seed in number("BASALT_WALK").map_or(0..walks, |seed| seed..seed + 1) {
+        purges +=
+            purging::walk(seed, None).unwrap_or_else(|what| panic!("BASALT_WALK={seed}: {what}"));
+    }
+    println!("{walks} walks, {purges} times a drive purged the key");
+    assert!(purges > 0, "nothing was purged");
+}
+
+#[test]
+fn purging_canaries() {
+    for mistake in purging::Mistake::ALL {
+        let found =
+            (0..WALKS).find_map(|seed| Some((seed, purging::walk(seed, Some(mistake)).err()?)));
+        let (seed, what) = found.unwrap_or_else(|| panic!("no walk met {mistake:?}"));
+        println!("{mistake:?}: walk {seed}, {what}");
     }
 }

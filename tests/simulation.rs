@@ -25,6 +25,7 @@ const GROWING: u64 = 300;
 const POOLS: u64 = 120;
 const DECAYING: u64 = 60;
 const FORGETFUL: u64 = 50;
+const CHURNING: u64 = 150;
 const LATE: u64 = 150;
 const MISREADING: u64 = 150;
 const LASTING: u64 = 40;
@@ -156,6 +157,19 @@ fn a_growing_deployment_holds_the_invariants() {
     hold("a_growing_deployment_holds_the_invariants", GROWING, growing);
 }
 
+/// Keys are deleted, purged and written again while things go wrong.
+fn churning(seed: u64) -> Ran {
+    match seed.is_multiple_of(2) {
+        true => world::run_with(seed, None, Quorums::of, world::Options::churn),
+        false => world::run_cluster_with(seed, None, Quorums::of, world::Options::churn),
+    }
+}
+
+#[test]
+fn what_is_purged_stays_away() {
+    hold("what_is_purged_stays_away", CHURNING, churning);
+}
+
 /// Five nodes of eight drives each, and thirty-two of twenty-four: short runs.
 #[test]
 fn large_clusters_hold_the_invariants() {
@@ -208,6 +222,7 @@ fn seeds_that_were_found_stay_good() {
             "cluster" => world::run_cluster(seed),
             "besieged" => besieged(seed),
             "growing" => growing(seed),
+            "churning" => churning(seed),
             "late" => late::run(seed),
             "misreading" => world::run_with(seed, None, Quorums::of, misreading),
             other => panic!("no test is called {other}"),

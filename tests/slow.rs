@@ -94,6 +94,7 @@ fn run(state: State) -> Latencies {
         quorums: Quorums::of,
         frames: false,
         mends: false,
+        purge_pause: None,
         lost_after: Duration::from_secs(3600),
         upload_rest: None,
         growth: Growth::default(),

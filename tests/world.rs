@@ -243,6 +243,7 @@ fn machine(
         quorums,
         frames: options.frames,
         mends: true,
+        purge_pause: options.purge_pause,
         lost_after: LOST_AFTER,
         upload_rest: options.workload.upload_rest,
         growth: options.growth,

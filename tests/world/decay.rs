@@ -48,7 +48,7 @@ pub fn run(seed: u64, mends: bool) -> Vec<String> {
         witness: shared.witness.clone(),
     });
     let machine = machine(&options, &mut prng, wires, Quorums::of);
-    let machine = Machine { mends, ..machine };
+    let machine = Machine { mends, purge_pause: machine.purge_pause.filter(|_| mends), ..machine };
     simulation.block_on(&root, story(root.clone(), machine, shared, prng))
 }
 

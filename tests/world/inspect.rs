@@ -175,6 +175,31 @@ pub async fn unrest(hosts: &Hosts, witness: &Rc<Witness>, uploads_end: bool) -> 
     unrest
 }
 
+/// What is spent on a drive and has no reason to stay. Parts may have one, and objects that have uploads.
+pub async fn unpurged(hosts: &Hosts, witness: &Rc<Witness>) -> Vec<String> {
+    let mut left = Vec::new();
+    for ((set, position), (owner, host)) in hosts.iter() {
+        let drive = Seen { owner, host, witness, set: *set, position: *position };
+        let epoch = host.map().map(|map| map.epoch).unwrap_or_default();
+        let Some(Reply::Scanned { entries, .. }) =
+            drive.ask(Request::Spent { epoch, after: None, limit: 512 }).await
+        else {
+            left.push(format!("{set:?} {position:?} does not tell what is spent"));
+            continue;
+        };
+        let all = keys(&drive).await;
+        let has_upload = |key: &Key| {
+            let uploads = Key::new(Keyspace::Uploads, key.bucket(), &[key.name(), &[0]].concat());
+            all.iter().any(|other| other.as_bytes().starts_with(uploads.as_bytes()))
+        };
+        let spent = entries
+            .iter()
+            .filter(|entry| entry.key.space() != Keyspace::Parts && !has_upload(&entry.key));
+        left.extend(spent.map(|entry| format!("{set:?} {position:?} has not purged {entry:?}")));
+    }
+    left
+}
+
 /// I15: the bucket incarnations in which a key is live, as one drive of each set tells.
 pub async fn live_buckets(hosts: &Hosts, witness: &Rc<Witness>) -> BTreeSet<Incarnation> {
     let mut live = BTreeSet::new();

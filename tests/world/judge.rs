@@ -1,13 +1,15 @@
 //! The protocol as it is seen from outside, judged at every answer of a drive: at most one record is
 //! decided per slot and per operation (I1, I2), a slot only after the one before (I3), no drive takes
 //! back what it said (I4), no ballot mixes epochs (I10), nothing is acknowledged that is not
-//! decided (I5), and nothing that was acknowledged is decided to be lost (I7).
+//! decided (I5), and nothing that was acknowledged is decided to be lost (I7), and nobody brings back
+//! what was purged (I12).
 //!
 //! What drives accepted is counted here, whether or not anybody in the node hears of it. An answer is
 //! held against what the drive had said before the request came, since answers may pass one another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_engine::generation::{is_end, steady};
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Certificate, Digest, Reply, Request, SlotDigest};
 use basalt_engine::subset::DriveSet;
@@ -32,6 +34,10 @@ pub struct Judge {
     epochs: BTreeMap<(Place, Ballot), Epoch>,
     operations: BTreeMap<VersionId, BTreeSet<OperationId>>,
     said: BTreeMap<(DriveId, Key), Said>,
+    /// Up to which slot drives were asked to purge a key, and under which map.
+    purged: BTreeMap<(SetIndex, Key), (Slot, Epoch)>,
+    /// The steady generation in which each drive was asked last.
+    generations: BTreeMap<DriveId, u32>,
     /// Versions that are decided to be lost. None of them was acknowledged.
     pub lost: BTreeSet<VersionId>,
     acknowledged: BTreeSet<VersionId>,
@@ -59,6 +65,7 @@ pub struct Speaker {
     pub position: DriveIndex,
     pub drive: DriveId,
     pub epoch: Epoch,
+    pub generation: u32,
     pub voting: bool,
     /// Drives of the set.
     pub drives: usize,
@@ -72,7 +79,15 @@ impl Speaker {
         let member = map.drives[usize::from(position.0)];
         let voting = member.voting && member.drive == id;
         let drives = map.drive_count();
-        Some(Self { set, position, drive: id, epoch: map.epoch, voting, drives })
+        Some(Self {
+            set,
+            position,
+            drive: id,
+            epoch: map.epoch,
+            generation: map.generation,
+            voting,
+            drives,
+        })
     }
 }
 
@@ -94,6 +109,7 @@ impl Judge {
     /// A request has come to a drive; `None` where it is not about one key's slots.
     pub fn asks(&mut self, speaker: Speaker, request: &Request) -> Option<Asked> {
         let (set, drive) = (speaker.set, speaker.drive);
+        self.note_purge(speaker, request);
         let (key, what) = match request {
             Request::Digest { key, .. } => (key, What::Other),
             Request::Prepare { key, slot, ballot, base, .. } => {
@@ -121,6 +137,36 @@ impl Judge {
         Some(Asked { drive, key: key.clone(), what, said })
     }
 
+    /// Takes note of what a drive may forget, and sees that it does not come back.
+    fn note_purge(&mut self, speaker: Speaker, request: &Request) {
+        let generation = steady(speaker.generation);
+        if self.generations.insert(speaker.drive, generation) < Some(generation) && !speaker.voting
+        {
+            // It was left behind, and has joined without its keys.
+            self.excuse(speaker.drive);
+        }
+        match request {
+            Request::Purge { epoch, keys } => {
+                for (key, slot) in keys {
+                    let known = self.purged.entry((speaker.set, key.clone())).or_default();
+                    *known = (*slot, *epoch).max(*known);
+                }
+            }
+            Request::Accept { epoch, key, slot, record, .. }
+            | Request::Learn { epoch, key, slot, record, .. }
+                if !is_end(record) =>
+            {
+                let purged = self.purged.get(&(speaker.set, key.clone()));
+                let returns = purged.is_some_and(|(up_to, since)| slot < up_to && epoch >= since);
+                assert!(
+                    !returns,
+                    "I12: {record:?} comes back to {slot:?} of {key:?}, purged {purged:?}"
+                );
+            }
+            _ => {}
+        }
+    }
+
     /// The drive has answered.
     pub fn answered(&mut self, speaker: Speaker, asked: &Asked, reply: &Reply) {
         if speaker.drive != asked.drive {
@@ -128,13 +174,18 @@ impl Judge {
             return;
         }
         self.answers += 1;
+        let mut said = asked.said.clone();
+        if let Some((purged, _)) = self.purged.get(&(speaker.set, asked.key.clone())) {
+            said.head = said.head.filter(|head| head > purged);
+            said.promised.retain(|slot, _| slot > purged);
+        }
         match (reply, &asked.what) {
             (Reply::Digest(digest) | Reply::Refused { digest, .. }, _) => {
-                self.note_digest(speaker, &asked.key, &asked.said, digest);
+                self.note_digest(speaker, &asked.key, &said, digest);
             }
             (Reply::Promised { .. }, What::Promise(slot, ballot)) => {
                 let now = (*ballot, None);
-                self.note_ballots(speaker.drive, &asked.key, &asked.said, *slot, now);
+                self.note_ballots(speaker.drive, &asked.key, &said, *slot, now);
             }
             (Reply::Accepted { .. }, What::Vote(slot, ballot, epoch, operation)) => {
                 let place = (speaker.set, asked.key.clone(), *slot);
@@ -292,8 +343,11 @@ fn archived((set, key, slot): &Place) -> Option<Place> {
     }
     let end = key.name().iter().position(|byte| *byte == 0).expect("an archive's name");
     let object = Key::new(Keyspace::Objects, key.bucket(), &key.name()[..end]);
-    // The slots of every key begin in generation 1.
-    Some((*set, object, Slot { generation: 1, sequence: slot.generation }))
+    let generation = match key.name()[end + 1..].first_chunk().expect("an archive's name") {
+        [0, 0, 0, 0] => 1,
+        inverted => !u32::from_be_bytes(*inverted),
+    };
+    Some((*set, object, Slot { generation, sequence: slot.generation }))
 }
 
 fn judge_ballots(

@@ -18,9 +18,9 @@ use basalt_net::wire::handshake::Lane;
 use basalt_server::node::formation::{Plan, Refusal, Step};
 use basalt_server::node::growth;
 use basalt_server::node::host::{Host, Sizes};
-use basalt_server::node::orphans;
 use basalt_server::node::silence::Silences;
 use basalt_server::node::upkeep::{self, Seats, UploadRest};
+use basalt_server::node::{orphans, purge, upgrade};
 use basalt_server::object::{ClassParity, Deployment, Store};
 
 use super::fleet::Process;
@@ -50,6 +50,8 @@ pub struct Machine {
     pub frames: bool,
     /// Drives are scrubbed and compare what they hold.
     pub mends: bool,
+    /// Between two rounds of the purge; `None`: sets get no generation, as during an upgrade.
+    pub purge_pause: Option<Duration>,
     /// For how long a version is out of reach until it counts as lost.
     pub lost_after: Duration,
     /// Uploads that have rested for longer are ended.
@@ -195,6 +197,14 @@ impl Node {
             if machine.mends {
                 let (store, seats) = (store.clone(), seats.clone());
                 core.spawn(upkeep::even_out_forever(store, set, seats, COMPARE_INTERVAL));
+            }
+            if let Some(pause) = machine.purge_pause {
+                let (store, seats, reach) =
+                    (store.clone(), seats.clone(), Reach::new(machine.nodes()));
+                core.spawn(async move {
+                    upgrade::finish(store.clone(), set, seats.clone(), reach, |_| true).await;
+                    purge::purge_forever(store, set, seats, pause).await;
+                });
             }
             if let Some(rest) = machine.upload_rest {
                 let (store, seats) = (store.clone(), seats.clone());

@@ -34,6 +34,8 @@ pub struct Options {
     pub growth: Growth,
     /// Operators say of every empty place that its drive is gone for good.
     pub hasty_operators: bool,
+    /// See [`super::node::Machine::purge_pause`].
+    pub purge_pause: Option<Duration>,
 }
 
 impl Options {
@@ -71,6 +73,9 @@ impl Options {
             frames: false,
             growth: Growth::default(),
             hasty_operators: false,
+            purge_pause: [None, Some(500), Some(500), Some(2_000), Some(2_000)]
+                [prng.clone().index(5)]
+            .map(Duration::from_millis),
         }
     }
 
@@ -118,6 +123,18 @@ impl Options {
         let sets = 1 + prng.index(2);
         (self.sets, self.growth.sets) = (1 + prng.index(2) + sets, sets);
         self.growth.after = prng.duration(Duration::from_millis(1)..Duration::from_secs(8));
+    }
+
+    /// Few keys are deleted and written again and again, and purged in between.
+    pub fn churn(&mut self) {
+        self.purge_pause = Some(Duration::from_millis(160));
+        self.workload.operations = 30;
+        self.workload.keys = self.workload.keys.min(4);
+        self.workload.clients = self.workload.clients.max(3);
+        self.workload.pause = Duration::from_millis(300);
+        self.workload.bytes_max = self.workload.bytes_max.min(70_000);
+        self.workload.weights.delete = 12;
+        self.strike_interval = Duration::from_secs(2);
     }
 
     /// A fixed shape: so many nodes, each with a drive of every set or so.

@@ -118,6 +118,9 @@ pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, mach
         let hosts = shared.hosts();
         let mut unrest =
             inspect::unrest(&hosts, &shared.witness, machine.upload_rest.is_some()).await;
+        if unrest.is_empty() && machine.purge_pause.is_some() {
+            unrest = inspect::unpurged(&hosts, &shared.witness).await;
+        }
         if machine.growth.sets > 0 {
             unrest.extend(unmoved(runtime, shared).await);
         }

@@ -37,6 +37,7 @@ pub struct Setting {
     pub segments: u64,
     pub latency: Latency,
     pub lost_after: Duration,
+    pub purge_pause: Option<Duration>,
     pub tamper: Option<Rc<dyn Tamper>>,
     /// Sets that are added later.
     pub growth: Growth,
@@ -51,6 +52,7 @@ impl Default for Setting {
             segments: 100,
             latency: Latency::default(),
             lost_after: Duration::from_secs(6 * 3600),
+            purge_pause: Some(basalt_server::node::purge::PAUSE),
             tamper: None,
             growth: Growth::default(),
         }
@@ -100,6 +102,7 @@ pub fn tell<T: 'static>(
         quorums: Quorums::of,
         frames: false,
         mends: true,
+        purge_pause: setting.purge_pause,
         lost_after: setting.lost_after,
         upload_rest: None,
         growth,

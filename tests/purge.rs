@@ -1,0 +1,360 @@
+//! Stories of the purge: what was deleted leaves nothing, never comes back, and nobody who writes meanwhile notices.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
+use basalt_server::node::purge::PAUSE;
+use basalt_server::object::error::SourceError;
+use basalt_server::object::{
+    Checksum, Claims, Condition, Deletion, Error, Exempt, NewUpload, PartName, Put, Source,
+    StorageClass, Sums, VersionName, Versioning,
+};
+use basalt_tests::world::mailbox::{SimHost, Tamper};
+use basalt_tests::world::node::Growth;
+use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const SECOND: Duration = Duration::from_secs(1);
+const SET: SetIndex = SetIndex(0);
+
+/// A round of the purge every second.
+fn hurried() -> Setting {
+    Setting { purge_pause: Some(SECOND), ..Setting::default() }
+}
+
+/// Keys, shards and closed buckets of each drive.
+async fn counts(story: &Story) -> Vec<(u64, usize, usize)> {
+    let mut counts = Vec::new();
+    for (_, host) in story.shared.hosts().values() {
+        let drive = host.drive().expect("it is there");
+        let told = join(
+            drive.handle(Request::Status),
+            drive.handle(Request::Closed { after: None, limit: 100 }),
+        )
+        .await;
+        let (Reply::Status(status), Reply::Closed(closed)) = told else { panic!("{told:?}") };
+        counts.push((status.keys, drive.payload_count(), closed.len()));
+    }
+    counts
+}
+
+fn put_of(key: &str, size: u64) -> Put {
+    Put {
+        bucket: BUCKET.to_owned(),
+        key: Bytes::from(key.to_owned()),
+        size,
+        class: StorageClass::Standard,
+        metadata: Vec::new(),
+        tags: Vec::new(),
+        condition: Condition::None,
+    }
+}
+
+async fn put_version(story: &Story, key: &str) -> Option<VersionName> {
+    let mut body = Whole::new(Bytes::from_static(b"some"));
+    story.store().put(put_of(key, 4), &mut body).await.expect("it is written").name
+}
+
+async fn delete(story: &Story, key: &str, version: Option<VersionName>) -> Option<VersionName> {
+    let deletion =
+        Deletion { key: Bytes::from(key.to_owned()), version, condition: Condition::None };
+    story.store().delete(BUCKET, &deletion).await.expect("it is deleted").version
+}
+
+async fn is_absent(story: &Story, key: &str) -> bool {
+    let got = story.store().get(BUCKET, &Bytes::from(key.to_owned()), None, |_| None).await;
+    matches!(got, Err(Error::NoSuchKey))
+}
+
+async fn set_versioning(story: &Story, versioning: Versioning) {
+    story.store().set_versioning(BUCKET, versioning, Exempt::default()).await.expect("it is set");
+}
+
+/// An upload with one part.
+async fn begin_upload(story: &Story, key: &Bytes) -> (String, PartName) {
+    let (store, mut body) = (story.store(), Whole::new(Bytes::from_static(b"part")));
+    let id = store.create_upload(BUCKET, key, NewUpload::default()).await.expect("it begins");
+    let part = store.put_part(BUCKET, key, &id, 1, 4, &mut body).await.expect("it is taken");
+    (id, PartName { number: 1, etag: part.etag.to_string(), checksums: Vec::new() })
+}
+
+#[test]
+fn what_was_written_and_deleted_leaves_the_drives_as_they_were() {
+    for nodes in [1, 4] {
+        tell(1, Setting { nodes, ..Setting::default() }, async |story: &Story| {
+            story.pass(10 * SECOND).await;
+            let (store, before) = (story.store(), counts(story).await);
+            // More than a page of them.
+            for some in 0..25 {
+                let objects = (0..50).map(async |number| {
+                    let key = format!("object {some} {number}");
+                    story
+                        .put(&key, if number == 0 { 300_000 } else { number })
+                        .await
+                        .expect("it is written");
+                    delete(story, &key, None).await;
+                });
+                join_all(objects).await;
+            }
+            let key = Bytes::from_static(b"upload");
+            let (id, _) = begin_upload(story, &key).await;
+            store.abort_upload(BUCKET, &key, &id).await.expect("it is aborted");
+            for (key, parts) in [("few parts", 3), ("many parts", 20)] {
+                story.upload(key, parts, 20_000).await;
+                delete(story, key, None).await;
+            }
+            store
+                .for_records()
+                .sweep_uploads(SET, Duration::ZERO)
+                .await
+                .expect("they are forgotten");
+            put_version(story, "versions").await;
+            set_versioning(story, Versioning::Enabled).await;
+            let versions = [
+                put_version(story, "versions").await,
+                delete(story, "versions", None).await,
+                Some(VersionName::Null),
+            ];
+            for version in versions {
+                delete(story, "versions", version).await;
+            }
+            assert!(counts(story).await[0].0 > before[0].0 + 1250);
+            story.pass(2 * PAUSE + 20 * SECOND).await;
+            assert_eq!(counts(story).await, before);
+
+            begin_upload(story, &key).await;
+            store.delete_bucket(BUCKET).await.expect("it is empty");
+            store.create_bucket("another").await.expect("it is made");
+            story.pass(5 * PAUSE).await;
+            assert_eq!(counts(story).await, before);
+
+            let map = store.map(SET);
+            story.restart().await;
+            story.pass(3 * PAUSE).await;
+            assert_eq!(counts(story).await, before);
+            assert_eq!(story.store().map(SET), map, "nothing is deleted, so nothing is renewed");
+        });
+    }
+}
+
+#[test]
+fn parts_stay_for_as_long_as_a_manifest_lists_them() {
+    tell(2, hurried(), async |story: &Story| {
+        story.pass(10 * SECOND).await;
+        let (keys, ..) = counts(story).await[0];
+        for parts in [30, 20] {
+            story.upload("object", parts, 20_000).await;
+        }
+        story
+            .store()
+            .for_records()
+            .sweep_uploads(SET, Duration::ZERO)
+            .await
+            .expect("they are forgotten");
+        story.pass(200 * SECOND).await;
+        assert_eq!(counts(story).await, [(keys + 21, 21, 0); 4]);
+        assert_eq!(story.read("object", 20, 20_000).await, Ok(()));
+    });
+}
+
+#[test]
+fn a_key_that_begins_anew_keeps_its_null_version() {
+    // With the archives of before still there, and without.
+    for rounds in [1, 3] {
+        tell(3, Setting::default(), async move |story: &Story| {
+            for overwrites in [5, 1] {
+                set_versioning(story, Versioning::Suspended).await;
+                for _ in 0..overwrites {
+                    story.put("key", overwrites).await.expect("it is written");
+                }
+                set_versioning(story, Versioning::Enabled).await;
+                delete(story, "key", put_version(story, "key").await).await;
+                assert_eq!(story.read("key", 1, overwrites).await, Ok(()));
+                delete(story, "key", Some(VersionName::Null)).await;
+                story.pass(rounds * PAUSE + 10 * SECOND).await;
+                assert!(is_absent(story, "key").await);
+            }
+        });
+    }
+}
+
+#[test]
+fn a_drive_that_was_replaced_brings_nothing_back() {
+    tell(4, hurried(), async |story: &Story| {
+        for key in ["stays", "goes"] {
+            story.put(key, 100).await.expect("it is written");
+        }
+        story.pass(10 * SECOND).await;
+        let (place, (keys, ..)) = (&story.machine.places[0][1], counts(story).await[0]);
+        place.unmount();
+        story.pass(60 * SECOND).await;
+        delete(story, "goes", None).await;
+        story.pass(10 * SECOND).await;
+        let purged = counts(story).await;
+        assert!(purged.iter().all(|counts| counts.0 == keys - 1), "{purged:?}");
+        let successor = story.store().map(SET).drives[1];
+        place.mount();
+        for _ in 0..150 {
+            story.pass(SECOND).await;
+            assert!(is_absent(story, "goes").await);
+        }
+        let member = story.store().map(SET).drives[1];
+        assert!(member.voting && member != successor);
+        assert_eq!(counts(story).await, purged);
+        assert_eq!(story.read("stays", 1, 100).await, Ok(()));
+    });
+}
+
+/// A body that comes after a minute.
+struct Late<'a>(&'a Story, Whole);
+
+impl Source for Late<'_> {
+    async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
+        self.0.pass(60 * SECOND).await;
+        self.1.next().await
+    }
+
+    fn finish(&mut self, sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+        self.1.finish(sums)
+    }
+}
+
+#[test]
+fn a_put_may_take_longer_than_the_purge_of_its_key_or_its_bucket() {
+    for bucket_goes in [false, true] {
+        tell(5, hurried(), async move |story: &Story| {
+            story.put("key", 100).await.expect("it is written");
+            let (store, mut body) =
+                (story.store(), Late(story, Whole::new(Bytes::from_static(b"late"))));
+            let meanwhile = async {
+                story.pass(SECOND).await;
+                delete(story, "key", None).await;
+                if bucket_goes {
+                    store.delete_bucket(BUCKET).await.expect("it is empty");
+                }
+                story.pass(30 * SECOND).await;
+                // The map, and the bucket.
+                assert_eq!(counts(story).await, [(2 - u64::from(bucket_goes), 0, 0); 4]);
+            };
+            let (written, ()) = join(store.put(put_of("key", 4), &mut body), meanwhile).await;
+            assert_eq!(written.err(), bucket_goes.then_some(Error::NoSuchBucket));
+            assert!(bucket_goes || !is_absent(story, "key").await);
+        });
+    }
+}
+
+/// While it lasts, drives do not hear of records in a keyspace, from a slot on.
+struct Cut(Cell<Option<(Keyspace, u32)>>);
+
+impl Tamper for Cut {
+    fn request(&self, _: &SimHost, _: DriveIndex, request: Request) -> Request {
+        match (&request, self.0.get()) {
+            (Request::Accept { key, slot, .. }, Some((space, from)))
+                if key.space() == space && slot.sequence >= from =>
+            {
+                Request::Status
+            }
+            _ => request,
+        }
+    }
+}
+
+/// It is cut off before its object is decided, or after that. The object is deleted, and much later it is repeated.
+#[test]
+fn a_completion_that_is_repeated_makes_its_object_once() {
+    for (at, was_made) in [((Keyspace::Objects, 1), false), ((Keyspace::Uploads, 3), true)] {
+        let cut = Rc::new(Cut(Cell::new(Some(at))));
+        tell(6, Setting { tamper: Some(cut.clone()), ..hurried() }, async move |story: &Story| {
+            let (store, key) = (story.store(), Bytes::from_static(b"key"));
+            let (id, part) = begin_upload(story, &key).await;
+            let (parts, claims) = ([part], Claims::default());
+            let complete =
+                || store.complete_upload(BUCKET, &key, &id, &parts, Condition::None, &claims);
+            complete().await.expect_err("it is cut off");
+            cut.0.set(None);
+            assert_eq!(is_absent(story, "key").await, !was_made);
+            put_version(story, "another").await;
+            for key in ["key", "another"] {
+                delete(story, key, None).await;
+            }
+            story.pass(20 * SECOND).await;
+            assert!(store.generation(SET) >= 5);
+            complete().await.expect("it comes to its end");
+            assert_eq!(is_absent(story, "key").await, was_made);
+        });
+    }
+}
+
+#[test]
+fn keys_that_have_moved_leave_nothing_on_either_set() {
+    let growth = Growth { sets: 1, after: 5 * SECOND };
+    tell(7, Setting { growth, ..hurried() }, async |story: &Story| {
+        for size in 0..30 {
+            story.put("passing", 1).await.expect("it is written");
+            delete(story, "passing", None).await;
+            story.put(&size.to_string(), size % 2).await.expect("it is written");
+            story.pass(SECOND).await;
+        }
+        story.restart().await;
+        story.pass(100 * SECOND).await;
+        assert!(counts(story).await[4].0 > 5, "hardly anything has moved");
+        for size in 0..30 {
+            assert!(!is_absent(story, &size.to_string()).await);
+            delete(story, &size.to_string(), None).await;
+        }
+        story.pass(100 * SECOND).await;
+        // Maps, the bucket and the assignment.
+        assert_eq!(counts(story).await, [[(3, 0, 0); 4], [(1, 0, 0); 4]].concat());
+    });
+}
+
+/// Writers on all nodes, and readers that finish their writes for them, while maps follow each other.
+#[test]
+fn no_request_fails_for_a_new_map() {
+    for (seed, (nodes, drives)) in (0..).zip([(1, 4), (4, 4), (4, 8), (2, 6)]) {
+        let setting =
+            Setting { nodes, drives, purge_pause: Some(SECOND / 5), ..Setting::default() };
+        tell(seed, setting, async move |story: &Story| {
+            story.pass(10 * SECOND).await;
+            story.machine.wires.wire.borrow_mut().delay = Duration::ZERO..SECOND / 100;
+            let store_of = |node: usize| story.shared.serving()[node % nodes].stores[0].clone();
+            let is_busy = || story.store().generation(SET) < 30;
+            let writers = (0..12).map(async |writer| {
+                let (store, other) = (store_of(writer), store_of(writer + 1));
+                for number in (0..).take_while(|_| is_busy()) {
+                    let size = [100, 20_000][writer % 2];
+                    let put = put_of(&format!("{writer} {}", number % (1 + writer)), size as u64);
+                    let (key, mut body) = (put.key.clone(), Whole::new(vec![7; size].into()));
+                    let read = async {
+                        story.pass(SECOND / 50).await;
+                        other.get(BUCKET, &key, None, |_| None).await.err()
+                    };
+                    let (written, read) = join(store.put(put, &mut body), read).await;
+                    assert_eq!(written.err(), None, "PUT, seed {seed}");
+                    assert!(matches!(read, None | Some(Error::NoSuchKey)), "{read:?}, seed {seed}");
+                    let deletion = Deletion { key, version: None, condition: Condition::None };
+                    assert_eq!(
+                        store.delete(BUCKET, &deletion).await.err(),
+                        None,
+                        "DELETE, seed {seed}"
+                    );
+                }
+            });
+            let renewals = async {
+                while is_busy() {
+                    // It may lose against the purge.
+                    drop(store_of(1).fence_writers(SET, &mut Default::default()).await);
+                    story.pass(SECOND / 4).await;
+                }
+            };
+            join(join_all(writers), renewals).await;
+        });
+    }
+}
