@@ -2,7 +2,7 @@
 //! slot does not follow it into the next.
 
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
-use basalt_engine::request::{Refusal, Reply, Request, SmallShard};
+use basalt_engine::request::{Refusal, Reply, Request, SetMap, SmallShard};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     Ballot, DriveIndex, Epoch, Incarnation, Key, Keyspace, OperationId, PayloadId, SET_DRIVES_MAX,
@@ -199,4 +199,30 @@ fn a_write_that_learns_who_won_its_slot_moves_on_unless_it_is_bound_to_it() {
     bound.on_reply(DriveIndex(0), Reply::Accepted { has_shards: true });
     let step = bound.on_reply(DriveIndex(1), passed(1, 9));
     assert!(matches!(step, Step::Done(Outcome::Busy)), "{step:?}");
+}
+
+/// Its record is decided, by itself or by another, and a drive with a copy has a newer map by then.
+#[test]
+fn a_write_that_counts_its_copies_hears_of_a_newer_map() {
+    let newer = || Reply::Refused {
+        refusal: Refusal::OldEpoch(Box::new(SetMap { epoch: Epoch(2), ..SetMap::default() })),
+        digest: Default::default(),
+    };
+    let mut own = proposal(4, false);
+    own.start();
+    for drive in (1..4).map(DriveIndex) {
+        own.on_reply(drive, Reply::Promised { accepted: None, copy: None });
+    }
+    for drive in (1..4).map(DriveIndex) {
+        own.on_reply(drive, Reply::Accepted { has_shards: true });
+    }
+    assert!(own.certificate().is_some());
+    let step = own.on_reply(DriveIndex(0), newer());
+    assert!(matches!(step, Step::Done(Err(Ended::OtherMap(_)))), "{step:?}");
+
+    let mut by_another = update();
+    by_another.start();
+    assert!(matches!(by_another.on_reply(DriveIndex(3), passed(1, 1)), Step::Send(_)));
+    let step = by_another.on_reply(DriveIndex(0), newer());
+    assert!(matches!(step, Step::Done(Outcome::Ended(Ended::OtherMap(_)))), "{step:?}");
 }

@@ -58,6 +58,19 @@ fn nodes_of_several_releases_are_one_cluster() {
     old.await_line(&["it speaks versions 3 to 4", "this node 1 to 1", text]);
     stranger.await_status("GET", "/bucket/of-2", 503);
     old.await_status("GET", "/bucket/of-2", 200);
+
+    // Once all have known generations, a node that does not stays out.
+    let upgraded = "earlier releases are refused";
+    assert!(!fs::read_to_string(&old.log).expect("a log").contains(upgraded));
+    drop((old, middle, stranger));
+    let [first, second, third] = [0, 1, 2].map(|index| node(index, 2, 6));
+    first.await_line(&[upgraded]);
+    second.await_line(&[upgraded]);
+    drop(third);
+    let earlier = node(2, 2, 5);
+    earlier.await_line(&["it speaks versions 6 to 6", "this node 2 to 5", text]);
+    first.await_line(&["it speaks versions 2 to 5", "this node 6 to 6", text]);
+    first.await_status("GET", "/bucket/of-2", 200);
 }
 
 /// What a process does that is a node.

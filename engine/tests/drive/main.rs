@@ -8,6 +8,7 @@ mod duties;
 mod faults;
 mod many;
 mod model;
+mod purge;
 mod random;
 mod salvage;
 mod scrub;

@@ -25,17 +25,14 @@ pub async fn finish<M: Mailbox, R: Runtime>(
     reach: Reach,
     all_speak: impl Fn(u8) -> bool,
 ) {
+    if store.generation(set) > 0 {
+        return refuse_earlier_releases(&store, &reach);
+    }
     while store.generation(set) == 0 {
         let is_due = is_upgraded(&store) || all_speak(VERSION_OF_GENERATIONS);
         if is_due && has_first_that_answers(&store, set, &seats).await {
             match store.begin_generations(set).await {
-                Ok(()) => {
-                    tracing::info!(
-                        set = set.0,
-                        "all nodes know format 2; earlier releases are refused"
-                    );
-                    break;
-                }
+                Ok(()) => break,
                 Err(error) => tracing::debug!(set = set.0, %error, "no generation yet"),
             }
         }
@@ -44,6 +41,7 @@ pub async fn finish<M: Mailbox, R: Runtime>(
         store.muster(set).await;
     }
     refuse_earlier_releases(&store, &reach);
+    tracing::info!(set = set.0, "all nodes know format 2; earlier releases are refused");
 }
 
 /// Has this node refuse nodes that know no generations, if a set has one.
