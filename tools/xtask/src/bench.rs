@@ -6,21 +6,24 @@
 //! own, user and system, over all its threads; the client's is shown beside it.
 
 mod cluster;
+mod crowd;
 mod history;
 mod identities;
+mod keys;
 mod load;
 mod memory;
 mod messages;
 mod profile;
 mod raw;
 mod rebuild;
+mod space;
 mod work;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use clap::Args;
+use clap::{ArgGroup, Args};
 
 use crate::command;
 use crate::s3::Credentials;
@@ -30,6 +33,9 @@ use history::{Figures, Row};
 use work::{Target, Work};
 
 #[derive(Args)]
+#[command(group = ArgGroup::new("crowd").conflicts_with_all([
+    "record", "memory", "profile", "drives", "work", "beside", "rebuild", "identities",
+]))]
 pub(crate) struct Options {
     /// Fewer keys, shorter rounds: to see that it works, not for figures to keep
     #[arg(long)]
@@ -60,7 +66,20 @@ pub(crate) struct Options {
     seconds: Option<u64>,
     /// Keys in the bucket that is listed [default: 100000, short: 5000]
     #[arg(long)]
-    keys: Option<u64>,
+    listed_keys: Option<u64>,
+    /// Instead, requests, memory and a restart at each of these numbers of objects on four drives (with --nodes: on
+    /// four nodes), and what is left once all are deleted
+    #[arg(long, value_name = "N", value_delimiter = ',', group = "crowd")]
+    keys: Vec<u64>,
+    /// Instead, what objects of several sizes take on four drives, and what once they are deleted
+    #[arg(long, group = "crowd", conflicts_with = "nodes")]
+    space: bool,
+    /// With --keys and --space: the memory of each node
+    #[arg(long, env = "BASALT_MEMORY", default_value = "1GiB")]
+    budget: String,
+    /// With --keys and --space: how long deleted keys are given to go from the drives
+    #[arg(long, default_value_t = 300)]
+    purge_seconds: u64,
     /// Only these kinds of work
     #[arg(long, value_enum, value_delimiter = ',')]
     work: Vec<Work>,
@@ -73,7 +92,7 @@ pub(crate) struct Options {
     /// Instead, four nodes with four drives each next to one with sixteen: whole, with a node dead, and
     /// with a node that hardly runs
     #[arg(long, group = "own_servers")]
-    #[arg(conflicts_with_all = ["record", "memory", "profile", "server", "drives"])]
+    #[arg(conflicts_with_all = ["record", "memory", "profile", "drives"])]
     nodes: bool,
     /// With --nodes: another server program of the same command line, on as many nodes and drives. With
     /// --rebuild: another build of this server. With --identities: in place of this build
@@ -92,6 +111,17 @@ pub(crate) struct Options {
     profile: bool,
 }
 
+impl Options {
+    fn program(&self) -> Result<PathBuf> {
+        let named = self.server.as_deref().filter(|name| *name != "basalt").map(PathBuf::from);
+        server::program(named.as_deref())
+    }
+
+    fn window(&self) -> Duration {
+        Duration::from_secs(self.seconds.unwrap_or(if self.short { 2 } else { 8 }))
+    }
+}
+
 /// A server under measurement and the name under which its figures stand.
 struct Subject {
     layout: Option<Layout>,
@@ -106,7 +136,14 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         None => tempfile::Builder::new().prefix("bench-").tempdir_in(command::target()),
     };
     let folder = folder.context("a folder for the drives")?;
+    if !options.keys.is_empty() {
+        return keys::run(options, folder.path());
+    }
+    if options.space {
+        return space::run(options, folder.path());
+    }
     if options.nodes {
+        ensure!(options.server.is_none(), "--nodes takes another program by --beside");
         return cluster::run(options, folder.path());
     }
     if options.rebuild {
@@ -120,10 +157,9 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         return watch_memory(&subjects, minutes);
     }
     let mut kinds = if options.work.is_empty() { Work::ALL.to_vec() } else { options.work.clone() };
-    let seconds = options.seconds.unwrap_or(if options.short { 2 } else { 8 });
     let plan = work::Plan {
-        window: Duration::from_secs(seconds),
-        listed_keys: options.keys.unwrap_or(if options.short { 5_000 } else { 100_000 }),
+        window: options.window(),
+        listed_keys: options.listed_keys.unwrap_or(if options.short { 5_000 } else { 100_000 }),
         profile: options.profile,
         connections: options.connections,
     };
@@ -182,8 +218,7 @@ fn start(options: &Options, folder: &std::path::Path) -> Result<Vec<Subject>> {
         return Ok(vec![Subject { layout: options.drives, target, server: None }]);
     }
     ensure!(options.pid.is_none(), "--pid goes with the address of a running server");
-    let named = options.server.as_deref().filter(|name| *name != "basalt").map(PathBuf::from);
-    let program = server::program(named.as_deref())?;
+    let program = options.program()?;
     let mut subjects = Vec::new();
     for layout in Layout::chosen(options.drives) {
         let launch = Launch::new(&program, &folder.join(format!("{}", layout.drives)), layout)?;

@@ -18,13 +18,22 @@ pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
 
 /// What a process has in memory.
 pub(crate) fn resident_bytes(pid: u32) -> Result<u64> {
-    let path = format!("/proc/{pid}/status");
-    let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-    parse_resident(&text).with_context(|| format!("parsing {path}"))
+    status_bytes(pid, "VmRSS:")
 }
 
-fn parse_resident(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+/// The most that it ever had.
+pub(crate) fn peak_bytes(pid: u32) -> Result<u64> {
+    status_bytes(pid, "VmHWM:")
+}
+
+fn status_bytes(pid: u32, field: &str) -> Result<u64> {
+    let path = format!("/proc/{pid}/status");
+    let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
+    parse_bytes(&text, field).with_context(|| format!("parsing {path}"))
+}
+
+fn parse_bytes(status: &str, field: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kib * 1024)
 }
@@ -56,7 +65,7 @@ mod tests {
         let stat = "17 (a) b (c)) S 1 1 1 0 -1 0 9 9 9 9 250 50 7 7 20 0 1 0 5 0 0";
         assert_eq!(parse_cpu_ticks(stat), Some(300));
         assert_eq!(parse_cpu_ticks("17 (cut"), None);
-        assert_eq!(parse_resident("VmPeak: 9 kB\nVmRSS:\t 12 kB\n"), Some(12_288));
+        assert_eq!(parse_bytes("VmPeak: 9 kB\nVmRSS:\t 12 kB\n", "VmRSS:"), Some(12_288));
     }
 
     #[test]

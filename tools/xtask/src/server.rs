@@ -251,7 +251,7 @@ impl Server {
         }
     }
 
-    /// What the server said it would take of memory, but for the index of keys.
+    /// What the server said it would take of memory.
     pub(crate) fn memory_budget(&self) -> Option<u64> {
         let lines = self.log.lines.lock().unwrap_or_else(PoisonError::into_inner);
         lines.iter().find_map(|(_, line)| budget_of(line))
@@ -289,6 +289,11 @@ impl Server {
     pub(crate) fn has_line(&self, mark: usize, parts: &[&str]) -> bool {
         let lines = self.log.lines.lock().unwrap_or_else(PoisonError::into_inner);
         find_line(&lines[mark..], parts).is_some()
+    }
+
+    pub(crate) fn count_lines(&self, part: &str) -> usize {
+        let lines = self.log.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        lines.iter().filter(|(_, line)| contains_word(line, part)).count()
     }
 
     /// Freezes the process, or thaws it.
@@ -351,10 +356,16 @@ impl Drop for Server {
 
 /// The bytes in the line of the start-up text that tells of memory.
 fn budget_of(line: &str) -> Option<u64> {
-    let mut words =
-        line.strip_prefix("Memory:")?.trim_start().strip_prefix("about ")?.split_whitespace();
+    bytes_of(line.strip_prefix("Memory:")?.trim_start().strip_prefix("about ")?)
+}
+
+/// The amount that a text begins with, as the server writes one.
+pub(crate) fn bytes_of(text: &str) -> Option<u64> {
+    let mut words = text.split_whitespace();
     let number: f64 = words.next()?.parse().ok()?;
     let unit: u64 = match words.next()?.trim_end_matches(',') {
+        "B" => 1,
+        "KiB" => 1 << 10,
         "MiB" => 1 << 20,
         "GiB" => 1 << 30,
         "TiB" => 1 << 40,

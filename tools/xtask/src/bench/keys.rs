@@ -1,0 +1,115 @@
+//! Whether anything depends on how many keys a server has, or had: the same figures at each number of objects, and what
+//! is left when all of them are deleted.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use super::Options;
+use super::crowd::{BUCKET, CONNECTIONS, Crowd, DRIVES, name};
+use super::load::Measured;
+use crate::s3::{Request, text_of};
+use crate::verdict::Verdict;
+use crate::{proc, random};
+
+const BYTES: usize = 1 << 10;
+const LISTERS: usize = 4;
+const MIB: f64 = (1 << 20) as f64;
+const HEAD: &str = "| objects | request | a second | us of CPU | p99.9, ms | longest, ms |\n|---:|---|---:|---:|---:|---:|\n";
+
+pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
+    let ascend = options.keys[0] > 0 && options.keys.is_sorted_by(|one, next| one < next);
+    ensure!(ascend, "--keys takes numbers above 0, each larger than the one before");
+    let nodes = if options.nodes { DRIVES } else { 1 };
+    let mut crowd = Crowd::start(&options.program()?, folder, nodes, &options.budget)?;
+    println!("{}; {nodes} node(s), each with BASALT_MEMORY={}", proc::machine(), options.budget);
+    let at_first = when_empty(&crowd, "at the start")?;
+    let (keys_before, body) = (crowd.keys()?, random::bytes(1, BYTES));
+    let (mut verdict, mut table, mut count) = (Verdict::default(), HEAD.to_owned(), 0);
+    for &next in &options.keys {
+        println!("\nup to {next} objects");
+        let put = crowd.put(count..next, &body)?;
+        count = next;
+        verdict.check(&format!("memory, writing {count}"), memory(&crowd));
+        // At once, so that journals are as full as they are under load.
+        crowd.kill()?;
+        println!("serves {:.2} s after kill -9", crowd.start_again()?.as_secs_f64());
+        crowd.settle()?;
+        let rows = row(count, "PUT", &put) + &read(&crowd, count, &body, options.window())?;
+        print!("{HEAD}{rows}");
+        table += &rows;
+        verdict.check(&format!("memory, reading {count}"), memory(&crowd));
+        verdict.check(&format!("answers up to {count}"), crowd.check());
+    }
+    println!("\ndeleting all of them");
+    table += &row(count, "DELETE of 1,000", &crowd.delete(count)?);
+    let purged = crowd.await_purge(keys_before, Duration::from_secs(options.purge_seconds))?;
+    println!("\n{table}");
+    println!(
+        "| | keys on drives | used, MiB | resident, MiB | listing, ms |\n|---|---:|---:|---:|---:|"
+    );
+    println!("{at_first}\n{}\n", when_empty(&crowd, &format!("deleted, {purged}"))?);
+    verdict.check("memory, deleting", memory(&crowd));
+    verdict.check("all answers", crowd.check());
+    Ok(verdict)
+}
+
+/// Each kind of request asks for other objects, chosen by chance.
+fn read(crowd: &Crowd, count: u64, body: &[u8], window: Duration) -> Result<String> {
+    let any = |step| name(random::mix(step) % count);
+    let mut rows = String::new();
+    for (method, first, expected) in [("GET", 1 << 40, body), ("HEAD", 2 << 40, &[])] {
+        let measured = crowd.load(first..u64::MAX, CONNECTIONS, window, |client, step| {
+            let answer = crowd.ask(client, &Request::new(method, BUCKET, &any(step)))?;
+            if answer.is_some_and(|answer| answer != expected) {
+                crowd.note(format!("{method} with other bytes"));
+            }
+            Ok(())
+        })?;
+        rows += &row(count, method, &measured);
+    }
+    let listed = crowd.load(0..u64::MAX, LISTERS, window, |client, step| {
+        let query = [("list-type", "2"), ("start-after", &any(step))];
+        crowd.ask(client, &Request::new("GET", BUCKET, "").query(&query)).map(drop)
+    })?;
+    Ok(rows + &row(count, "LIST of 1,000", &listed))
+}
+
+fn row(count: u64, request: &str, measured: &Measured) -> String {
+    let cpu = measured.server_cpu.unwrap_or(f64::NAN) * 1e6 / measured.operations as f64;
+    let [most, longest] = [0.999, 1.0].map(|share| measured.percentile_us(share) / 1e3);
+    let rate = measured.per_second();
+    format!("| {count} | {request} | {rate:.0} | {cpu:.0} | {most:.1} | {longest:.1} |\n")
+}
+
+/// Since the nodes started, against what they said then.
+fn memory(crowd: &Crowd) -> Result<String> {
+    let budget = crowd.fleet.server(0).memory_budget().context("the server tells of no budget")?;
+    let (now, peak) = (crowd.most(proc::resident_bytes)?, crowd.most(proc::peak_bytes)?);
+    let told = format!("{} MiB resident, at most {} of {}", now >> 20, peak >> 20, budget >> 20);
+    ensure!(peak <= budget + budget / 10, "{told}");
+    Ok(told)
+}
+
+/// The listing is the faster of two, on a connection that is open.
+fn when_empty(crowd: &Crowd, when: &str) -> Result<String> {
+    crowd.settle()?;
+    let (mut client, mut listing) = (crowd.client(0), Duration::MAX);
+    for _ in 0..2 {
+        let begun = Instant::now();
+        let page = crowd
+            .ask(&mut client, &Request::new("GET", BUCKET, "").query(&[("list-type", "2")]))?;
+        listing = listing.min(begun.elapsed());
+        if page.is_some_and(|page| !text_of(&page, "Key").is_empty()) {
+            crowd.note("a deleted object is listed".to_owned());
+        }
+    }
+    Ok(format!(
+        "| {when} | {} | {:.0} | {} | {:.1} |",
+        crowd.keys()?,
+        crowd.of_all_drives("minio_node_drive_used_bytes")? / MIB,
+        crowd.most(proc::resident_bytes)? >> 20,
+        listing.as_secs_f64() * 1e3
+    ))
+}

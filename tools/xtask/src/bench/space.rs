@@ -1,0 +1,88 @@
+//! What an object takes on four drives, and what stays of it when it is deleted: the live bytes of segments, as the
+//! program itself tells them of stopped drives, beyond those of a deployment without objects.
+//!
+//! The ideal is that of 2+2: twice its bytes.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use super::Options;
+use super::crowd::{Crowd, DRIVES};
+use crate::verdict::Verdict;
+use crate::{command, random, server};
+
+/// Bytes, and how many objects have them: enough for `inspect`, which rounds to a tenth of its unit.
+const OBJECTS: [(usize, u64); 5] =
+    [(0, 50_000), (100, 50_000), (1000, 50_000), (4000, 50_000), (1 << 20, 1000)];
+const SHORT_PART: u64 = 25;
+const INSPECT_LIMIT: Duration = Duration::from_secs(300);
+
+pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
+    let program = options.program()?;
+    let mut verdict = Verdict::default();
+    let mut table = String::from(
+        "| bytes | objects | each takes | ideal | times that | once deleted | |\n|---:|---:|---:|---:|---:|---:|---|\n",
+    );
+    for (bytes, count) in OBJECTS {
+        let count = if options.short { count / SHORT_PART } else { count };
+        let folder = tempfile::tempdir_in(folder).context("a folder for the drives")?;
+        let mut crowd = Crowd::start(&program, folder.path(), 1, &options.budget)?;
+        let empty = stop_and_inspect(&mut crowd, &program)?;
+        let each = |live: f64| (live - empty) / count as f64;
+        crowd.start_again()?;
+        let keys_before = crowd.keys()?;
+        crowd.put(0..count, &random::bytes(1, bytes))?;
+        let taken = each(stop_and_inspect(&mut crowd, &program)?);
+        crowd.start_again()?;
+        crowd.delete(count)?;
+        let purged = crowd.await_purge(keys_before, Duration::from_secs(options.purge_seconds))?;
+        let left = each(stop_and_inspect(&mut crowd, &program)?);
+        let ideal = 2 * bytes;
+        let times = if ideal == 0 { String::new() } else { format!("{:.2}", taken / ideal as f64) };
+        table += &format!(
+            "| {bytes} | {count} | {taken:.0} | {ideal} | {times} | {left:.0} | {purged} |\n"
+        );
+        verdict.check(&format!("objects of {bytes} bytes"), crowd.check());
+    }
+    println!("\n{table}");
+    Ok(verdict)
+}
+
+/// Answers the live bytes of all drives.
+fn stop_and_inspect(crowd: &mut Crowd, program: &Path) -> Result<f64> {
+    crowd.stop()?;
+    let of_drive = |drive| {
+        let mut inspect = Command::new(program);
+        let told = command::output(
+            inspect.arg("inspect").arg(crowd.fleet.drive(0, drive)),
+            INSPECT_LIMIT,
+        )?;
+        let told = String::from_utf8_lossy(&told);
+        Ok(live_bytes(&told).with_context(|| format!("no live bytes of segments in: {told}"))?
+            as f64)
+    };
+    (0..DRIVES).map(of_drive).sum()
+}
+
+fn live_bytes(inspected: &str) -> Option<u64> {
+    let line = inspected.lines().find(|line| line.starts_with("segments"))?;
+    server::bytes_of(line.split_once(" live")?.0.rsplit_once(", ")?.1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn live_bytes_are_read_in_any_unit() {
+        assert_eq!(
+            live_bytes("epoch 1\nsegments     2 in use, 1.5 MiB live of 3 MiB filled"),
+            Some(3 << 19)
+        );
+        assert_eq!(live_bytes("segments     0 in use, 0 B live of 0 B filled"), Some(0));
+        assert_eq!(live_bytes("epoch 1"), None);
+    }
+}
