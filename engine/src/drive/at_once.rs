@@ -146,7 +146,9 @@ fn needs_of(request: &Request) -> Needs<'_> {
     match request {
         Request::Accept { key, record, .. } => Needs { record: Some(record), ..Needs::key(key) },
         Request::Certify { key, listed, .. } => Needs { payloads: listed, ..Needs::key(key) },
-        Request::StageSmall { payload, .. } => Needs::payload(payload),
+        Request::StageSmall { payload, key, .. } => {
+            Needs { payloads: std::slice::from_ref(payload), ..Needs::key(key) }
+        }
         other => unreachable!("{other:?} takes no room"),
     }
 }

@@ -71,11 +71,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if !(1..=SHARD_BLOCKS_MAX).contains(&length_blocks) {
             return Err(Error::Limit { what: "blocks of a shard", limit: SHARD_BLOCKS_MAX });
         }
-        self.recall_payload(payload).await?;
+        self.recall(&Needs { payloads: &[payload], ..Needs::key(&key) }).await?;
         if self.state.borrow().index.sound(payload).is_some() {
             return Ok(Reply::Done);
         }
-        let reserve = self.state.borrow().reserve_for(payload);
+        let reserve = self.state.borrow().reserve_for(payload, &key, operation);
         let extents = self
             .room(|state, durable| state.segments.allocate_runs(length_blocks, reserve, durable))
             .await?;
@@ -207,7 +207,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 Some(held) => held.mutation,
                 None => {
                     state.segments.collect(self.journal.durable_reached());
-                    let reserve = state.reserve_for(payload);
+                    let reserve = state.reserve_for(payload, &key, operation);
                     if state.segments.free() < reserve {
                         drop(state);
                         return Err(self.full());
@@ -278,9 +278,13 @@ impl State {
         Ok(BeforeSeal::Writing(Rc::clone(&staging.over), staging.over.reached()))
     }
 
-    /// Blocks that a payload must leave free. One that a record names is repair.
-    fn reserve_for(&self, payload: PayloadId) -> BlockCount {
-        if self.index.is_named(payload) { self.checkpoint_reserve() } else { self.put_reserve() }
+    /// Blocks that a payload must leave free. One that a record names is repair, and so is one that comes after the
+    /// record of its operation: a part that a manifest lists.
+    fn reserve_for(&self, payload: PayloadId, key: &Key, operation: OperationId) -> BlockCount {
+        let mut records = self.index.key(key).into_iter().flat_map(|state| state.records());
+        let is_repair =
+            self.index.is_named(payload) || records.any(|record| record.operation() == operation);
+        if is_repair { self.checkpoint_reserve() } else { self.put_reserve() }
     }
 
     fn write_over(
