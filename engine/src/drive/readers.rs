@@ -39,8 +39,10 @@ impl Readers {
         let passed = now.since(self.turned);
         if passed >= KEPT_FOR {
             let recent = std::mem::take(&mut self.recent);
-            self.before = if passed < 2 * KEPT_FOR { recent } else { BTreeSet::default() };
-            self.turned = now;
+            (self.before, self.turned) = match passed < 2 * KEPT_FOR {
+                true => (recent, self.turned.plus(KEPT_FOR)),
+                false => (BTreeSet::default(), now),
+            };
         }
     }
 }
@@ -61,5 +63,8 @@ mod tests {
         assert!(!readers.may_want(payload, at(161)));
         readers.note(payload, at(200));
         assert!(!readers.may_want(payload, at(260)));
+        readers.note(payload, at(260));
+        assert!(readers.may_want(payload, at(319)));
+        assert!(!readers.may_want(payload, at(320)), "to ask does not make it longer");
     }
 }
