@@ -24,7 +24,8 @@ pub const COPIES: [BlockIndex; 4] =
 /// The first block behind the superblock's region.
 pub const REGION_END: BlockIndex = BlockIndex(256);
 
-const MAGIC: &[u8; 8] = b"BsltSupr";
+/// What every copy begins with.
+pub const MAGIC: &[u8; 8] = b"BsltSupr";
 const MAP_AT: usize = 176;
 const LENGTH: usize = MAP_AT + map_bytes(SET_DRIVES_MAX);
 /// Of the map. Zeros stand there on drives of releases that know no generations.

@@ -303,6 +303,12 @@ impl Proposal {
         self.answers.values().any(|answer| *answer == Answer::Refused(Refused::Closing))
     }
 
+    /// Whether too few drives have room for the record.
+    pub fn met_full(&self) -> bool {
+        let full = self.count(|answer| *answer == Answer::Refused(Refused::Full));
+        self.ground.quorums.drives - full < self.ground.quorums.accept
+    }
+
     /// The requests that make every drive forget what was accepted in vain: after [`Ended::Nothing`],
     /// and only if every drive of the set promised.
     pub fn abandonment(&self) -> Option<Vec<(DriveIndex, Request)>> {

@@ -215,6 +215,11 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
         matches!(&self.stage, Stage::Proposing(proposal) if proposal.met_closed())
     }
 
+    /// Whether too few drives have room for the record.
+    pub fn met_full(&self) -> bool {
+        matches!(&self.stage, Stage::Proposing(proposal) if proposal.met_full())
+    }
+
     /// After [`Outcome::Written`], or where the last slot was decided for another record by this
     /// machine.
     pub fn certificate(&self) -> Option<Certificate> {

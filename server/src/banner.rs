@@ -24,6 +24,8 @@ pub fn announce(config: &ServerConfig, memory: Budget) {
             raw_bytes = capacity.raw_bytes,
             usable_bytes = capacity.usable_bytes,
             memory_bytes = memory.bytes,
+            index_bytes = memory.index_bytes,
+            cores = memory.cores,
             version = env!("CARGO_PKG_VERSION"),
             "serving"
         );
@@ -44,9 +46,11 @@ pub fn text(config: &ServerConfig, memory: Budget) -> String {
     storage(&mut out, config);
     let _ = writeln!(
         out,
-        "Memory:     about {}, of which {} are for the index of each drive",
+        "Memory:     about {}, of which {} are for the index of each drive and {} for each core ({})",
         capacity::text(memory.bytes),
-        capacity::text(memory.index_bytes)
+        capacity::text(memory.index_bytes),
+        capacity::text(memory.core_bytes()),
+        memory.cores
     );
     if !config.output.anonymous {
         let nearest = endpoints.last().expect("an endpoint");
@@ -211,7 +215,8 @@ mod tests {
     use crate::start::seats;
     use crate::topology::{Place, Topology};
 
-    const MEMORY: Budget = Budget { bytes: 3 << 30, arena_bytes: 1 << 30, index_bytes: 512 << 20 };
+    const MEMORY: Budget =
+        Budget { bytes: 3 << 30, cores: 1, arena_bytes: 1 << 30, index_bytes: 512 << 20 };
 
     fn config(origin: Origin) -> ServerConfig {
         config_of(origin, "/mnt/drive{1...16}")

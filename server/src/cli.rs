@@ -59,7 +59,7 @@ pub enum Command {
 
 #[derive(Args, Clone, Default, Debug)]
 pub struct Server {
-    /// Directories, one for each drive; of several nodes URLs, the same on each of them. {1...4}
+    /// Directories or block devices, one for each drive; of several nodes URLs, the same on each of them. {1...4}
     /// stands for 1 to 4; each argument with such a range is a pool of its own, and arguments
     /// without ranges are one pool together
     #[arg(value_name = "DIR")]
@@ -84,7 +84,7 @@ pub struct Server {
 
 #[derive(Args, Clone, Debug)]
 pub struct Inspect {
-    /// The drive's directory
+    /// The drive's directory or block device
     #[arg(value_name = "DRIVE")]
     pub drive: PathBuf,
     /// Only this object
@@ -97,7 +97,7 @@ pub struct Inspect {
 
 #[derive(Args, Clone, Debug)]
 pub struct Replace {
-    /// The empty directories of these drives, on this machine
+    /// The empty directories or block devices of these drives, on this machine
     #[arg(value_name = "DIR", required = true)]
     pub drives: Vec<PathBuf>,
 }
@@ -191,8 +191,8 @@ Environment (each as BASALT_NAME or MINIO_NAME; BASALT_ wins):
 {variables}
 MINIO_OPTS is for the unit file, which puts it on the command line; the server itself does not read
 it. Without ROOT_USER and ROOT_PASSWORD the first start makes both and keeps them in the file
-.basalt-root-NAME beside the first drive, where NAME is the name of its directory; several nodes
-need to be given both.
+.basalt-root-NAME beside the first drive, where NAME is the name of its directory; several nodes,
+and a node whose first drive is in /dev, need to be given both.
 
 Exit codes: 0 stopped as asked, 1 the machine is not as it has to be (a drive, a port, a file),
 2 the command line or the environment is wrong."

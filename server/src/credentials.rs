@@ -2,7 +2,8 @@
 //!
 //! The file is `.basalt-root-NAME` beside the first drive, NAME being the name of the drive's
 //! directory, of mode 0600. It is a shell fragment of two assignments, so an operator can source it
-//! and a unit file can name it as its environment file. It is never overwritten.
+//! and a unit file can name it as its environment file. It is never overwritten, and never made
+//! in /dev, where it would not outlast the next boot.
 
 pub mod sealing;
 
@@ -13,6 +14,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::environment::{Environment, Variable};
+use crate::node::drives::device;
 use crate::refusal::Refusal;
 
 const USER_CHARACTERS_MIN: usize = 3;
@@ -173,6 +175,13 @@ fn check(user: &Text, secret: &Text) -> Result<(), Refusal> {
 
 /// The credentials of a node that was given none: those it made before, or new ones.
 pub fn kept_or_made(first_drive: &Path) -> Result<Credentials, Refusal> {
+    if device::is_meant(first_drive) && device::is_among_devices(first_drive) {
+        return Err(Refusal::usage(
+            "the root user is not given",
+            format!("{} is a device, and no file beside it can keep one", first_drive.display()),
+            "set BASALT_ROOT_USER and BASALT_ROOT_PASSWORD",
+        ));
+    }
     let path = file_beside(first_drive);
     let unusable = |error: &io::Error| {
         Refusal::machine(

@@ -16,7 +16,7 @@ use basalt_engine::seam::Storage;
 use basalt_engine::units::{BlockCount, Key, Keyspace};
 
 use crate::cli::Inspect;
-use crate::node::drives::{self, DATA_FILE};
+use crate::node::drives;
 use crate::object::{bucket, version};
 use crate::refusal::Refusal;
 
@@ -100,7 +100,7 @@ fn ask(question: Question) -> Result<Answer, Refusal> {
 }
 
 async fn read(runtime: &GlommioRuntime, question: &Question) -> basalt_engine::Result<Answer> {
-    let file = question.directory.join(DATA_FILE);
+    let file = drives::storage_of(&question.directory);
     let storage = DirectStorage::open(runtime, &file, BlockCount::default()).await?;
     let inspection = Inspection::read(&storage).await?;
     let mut answer = Answer::default();

@@ -1,32 +1,40 @@
-//! How much memory this process takes: half of what there is, or what an operator gives it. A part of that is for
-//! the buffers of the cores, and the rest for what the drives know of their keys. What connections take is an
-//! estimate, which nothing enforces.
+//! How much memory this process takes: half of what there is, or what an operator gives it, and how that is divided.
+//!
+//! Invariant: the shares never add up to more than the budget. The process, each drive and each core need a least
+//! amount; where there is too little for all cores, fewer are used, and what is too little for one is refused.
 
 use std::fs;
 use std::path::Path;
 
 use crate::environment::{Environment, Variable};
 use crate::refusal::Refusal;
+use crate::topology::capacity;
 
 /// Share of the machine's memory that a node takes, where nobody says how much that is.
 const NODE_OF_MEMORY: u64 = 2;
-/// Share of that which is for buffers, at most.
-const BUFFERS_OF_NODE: u64 = 2;
-/// Bounds for the buffers of one core: enough for a few large requests, and no more than its drives can use.
-const ARENA_BYTES_MIN: u64 = 64 << 20;
-const ARENA_BYTES_MAX: u64 = 1 << 30;
-/// What a drive keeps of its index at least: what changed since a checkpoint, and what is in use.
-const INDEX_BYTES_MIN: u64 = 64 << 20;
 
-/// What a core takes besides, as estimated: connections with what they buffer, messages, records on their way.
-const CORE_BYTES: u64 = 128 << 20;
-/// What the process takes whatever it does, and the journals' frames, as estimated.
-const PROCESS_BYTES: u64 = 128 << 20;
+/// What the process takes whatever it does: its code, stacks, what the allocator keeps.
+const PROCESS_BYTES: u64 = 32 << 20;
+/// What a drive takes beside its index: frames of its journal, what scrub, compaction and sweeps have in hand.
+const DRIVE_BYTES: u64 = 4 << 20;
+const INDEX_BYTES_MIN: u64 = 16 << 20;
+/// Bounds for the arena of one core: a window of the widest set each way, and no more than its drives can use.
+const ARENA_BYTES_MIN: u64 = 32 << 20;
+const ARENA_BYTES_MAX: u64 = 1 << 30;
+/// A core takes so many quarters of its arena's size: four for that, one for payload outside of it (gathered,
+/// rebuilt, from peers), two for requests with their records and answers, and two for what connections buffer.
+const CORE_QUARTERS: u64 = 9;
+const CONNECTIONS_QUARTERS: u64 = 2;
+const CORE_BYTES_MIN: u64 = ARENA_BYTES_MIN / 4 * CORE_QUARTERS;
+/// Share of what is there beyond the least that goes to cores; the rest is for indexes.
+const CORES_OF_SPARE: u64 = 2;
 
 /// What the process takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Budget {
     pub bytes: u64,
+    /// That it has room for.
+    pub cores: u16,
     /// Of the buffers of each core.
     pub arena_bytes: u64,
     /// Of the index of each drive.
@@ -34,19 +42,46 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Of a node with so many drives, which was `given` so much.
-    pub(crate) fn of(given: Option<u64>, cores: u16, drives: usize) -> Self {
-        Self::within(given.unwrap_or_else(|| available_bytes() / NODE_OF_MEMORY), cores, drives)
+    /// Of a node with so many processors and drives, which was `given` so much.
+    pub(crate) fn of(given: Option<u64>, cores: u16, drives: usize) -> Result<Self, Refusal> {
+        let (cores, drives) = (u64::from(cores.max(1)), drives.max(1) as u64);
+        let bytes = given.unwrap_or_else(|| match available_bytes() {
+            0 => least_bytes(cores, drives),
+            available => (available / NODE_OF_MEMORY).max(least_bytes(1, drives)),
+        });
+        Self::within(bytes, cores, drives).ok_or_else(|| {
+            let [one, all] = [1, cores].map(|cores| least_bytes(cores, drives) >> 20);
+            Refusal::usage(
+                format!("BASALT_MEMORY is {}, which is too little", capacity::text(bytes)),
+                format!("with {drives} drive(s) this node needs {one} MiB, and {all} MiB to use all cores"),
+                format!("set it to {one}MiB or more, or leave it out for half of the machine's"),
+            )
+        })
     }
 
-    fn within(bytes: u64, cores: u16, drives: usize) -> Self {
-        let (cores, drives) = (u64::from(cores.max(1)), drives.max(1) as u64);
-        let arena_bytes = bytes / BUFFERS_OF_NODE / cores;
-        let arena_bytes = arena_bytes.clamp(ARENA_BYTES_MIN, ARENA_BYTES_MAX);
-        let others = PROCESS_BYTES + cores * (arena_bytes + CORE_BYTES);
-        let index_bytes = (bytes.saturating_sub(others) / drives).max(INDEX_BYTES_MIN);
-        Self { bytes: others + drives * index_bytes, arena_bytes, index_bytes }
+    fn within(bytes: u64, cores: u64, drives: u64) -> Option<Self> {
+        let cores = (1..=cores).rev().find(|cores| least_bytes(*cores, drives) <= bytes)?;
+        let spare = bytes - least_bytes(cores, drives);
+        let quarter = (CORE_BYTES_MIN + spare / CORES_OF_SPARE / cores) / CORE_QUARTERS;
+        let quarter = quarter.min(ARENA_BYTES_MAX / 4);
+        let index_bytes =
+            (bytes - PROCESS_BYTES - cores * CORE_QUARTERS * quarter) / drives - DRIVE_BYTES;
+        Some(Self { bytes, cores: cores as u16, arena_bytes: 4 * quarter, index_bytes })
     }
+
+    /// All that one core takes.
+    pub fn core_bytes(&self) -> u64 {
+        self.arena_bytes / 4 * CORE_QUARTERS
+    }
+
+    /// Of that, what its connections buffer.
+    pub fn connections_bytes(&self) -> u64 {
+        self.arena_bytes / 4 * CONNECTIONS_QUARTERS
+    }
+}
+
+fn least_bytes(cores: u64, drives: u64) -> u64 {
+    PROCESS_BYTES + cores * CORE_BYTES_MIN + drives * (DRIVE_BYTES + INDEX_BYTES_MIN)
 }
 
 /// What the operator gives the node.
@@ -58,14 +93,13 @@ pub(crate) fn given(environment: &Environment) -> Result<Option<u64>, Refusal> {
 fn refuse(variable: &Variable<'_>) -> Refusal {
     Refusal::usage(
         format!("{}={} cannot be understood", variable.name, variable.value),
-        "it is no amount of memory of 256 MiB or more",
+        "it is no amount of memory",
         "write it as 16GiB, or leave it out for half of the machine's",
     )
 }
 
 /// `16GiB`, `16G` and `16 GB` are the same; a number alone is bytes.
 fn parse(text: &str) -> Option<u64> {
-    const LEAST: u64 = 256 << 20;
     let text = text.trim();
     let end = text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
@@ -77,8 +111,7 @@ fn parse(text: &str) -> Option<u64> {
         "t" => 40,
         _ => return None,
     };
-    let bytes = number.parse::<u64>().ok()?.checked_mul(1 << shift)?;
-    (bytes >= LEAST).then_some(bytes)
+    number.parse::<u64>().ok()?.checked_mul(1 << shift)
 }
 
 /// What the machine has, or the control group allows. Nothing where neither can be read.
@@ -112,13 +145,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_buffers_do_not_take_is_for_indexes() {
-        let gib = |bytes: u64| bytes as f64 / f64::from(1 << 30);
-        let budget = Budget::within(64 << 30, 16, 12);
-        assert_eq!((budget.arena_bytes, budget.bytes >> 30), (1 << 30, 63));
-        assert!(gib(budget.index_bytes) > 3.8, "{budget:?}");
-        let small = Budget::within(256 << 20, 4, 4);
-        assert_eq!((small.arena_bytes, small.index_bytes), (ARENA_BYTES_MIN, INDEX_BYTES_MIN));
+    fn shares_add_up_to_the_budget() {
+        for (cores, drives) in [(1, 1), (2, 4), (16, 12), (128, 4), (4, 100)] {
+            let least = least_bytes(1, drives);
+            assert_eq!(Budget::within(least - 1, cores, drives), None);
+            for bytes in (0..42).map(|shift| least + (1 << shift) - 1) {
+                let budget = Budget::within(bytes, cores, drives).expect("it is enough");
+                let of_cores = u64::from(budget.cores) * budget.core_bytes();
+                let sum = PROCESS_BYTES + of_cores + drives * (DRIVE_BYTES + budget.index_bytes);
+                assert!(sum <= bytes && bytes - sum < drives, "{budget:?}");
+                assert!(budget.index_bytes >= INDEX_BYTES_MIN, "{budget:?}");
+                assert!((ARENA_BYTES_MIN..=ARENA_BYTES_MAX).contains(&budget.arena_bytes));
+            }
+        }
+    }
+
+    #[test]
+    fn little_memory_means_fewer_cores_and_too_little_is_refused() {
+        let cores = |mib: u64| Budget::of(Some(mib << 20), 64, 4).map(|budget| budget.cores);
+        assert_eq!([184, 256, 8192].map(|mib| cores(mib).ok()), [Some(1), Some(2), Some(64)]);
+        let refusal = cores(183).expect_err("too little").to_string();
+        assert!(refusal.contains("set it to 184MiB or more"), "{refusal}");
     }
 
     #[test]
@@ -126,7 +173,7 @@ mod tests {
         for text in ["16GiB", "16G", "16 gb", " 17179869184 ", "16384MiB"] {
             assert_eq!(parse(text), Some(16 << 30), "{text}");
         }
-        for text in ["", "much", "-1", "1.5GiB", "16", "99999999999TiB", "16GiBs", "255M"] {
+        for text in ["", "much", "-1", "1.5GiB", "99999999999TiB", "16GiBs"] {
             assert_eq!(parse(text), None, "{text}");
         }
         let none = Environment::of(&[]);

@@ -20,6 +20,7 @@ mod gather;
 pub mod growth;
 pub mod host;
 mod lines;
+mod memory;
 mod metrics;
 mod mounts;
 pub(crate) mod nodes;
@@ -73,7 +74,7 @@ use crate::s3;
 use crate::settings::Adjustable;
 use crate::tls::{Authorities, Certificates};
 use crate::webhook::Part;
-use bay::DirectoryBay;
+use bay::LocalBay;
 use door::{Door, ForPeers};
 use drives::Drive;
 pub use ending::{Ended, Ending};
@@ -129,6 +130,10 @@ pub struct NodeConfig {
     /// Whom errands trust.
     pub authorities: Authorities,
     pub cores: u16,
+    /// The budget of the process.
+    pub memory_bytes: u64,
+    /// Of the buffers of each core's connections.
+    pub connections_bytes: u64,
     pub arena_bytes: u64,
     /// Of the index of each drive.
     pub index_bytes: u64,
@@ -296,7 +301,7 @@ fn form(config: &NodeConfig, signals: &Arc<Signals>) -> Result<Option<Plan>, Sta
     formed.expect("a core that ended well has answered")
 }
 
-type DirectoryHost = Rc<Host<DirectoryBay, GlommioRuntime>>;
+type LocalHost = Rc<Host<LocalBay, GlommioRuntime>>;
 
 /// The host of a seat, if it is this node's.
 fn host(
@@ -305,8 +310,8 @@ fn host(
     plan: &Plan,
     set: usize,
     position: usize,
-) -> Option<DirectoryHost> {
-    let bay = DirectoryBay::new(runtime.clone(), config.sets[set][position].here()?.clone());
+) -> Option<LocalHost> {
+    let bay = LocalBay::new(runtime.clone(), config.sets[set][position].here()?.clone());
     let set = SetIndex(u16::try_from(set).expect("fewer than 2^16 sets"));
     let position = DriveIndex(u8::try_from(position).expect("at most sixteen drives"));
     let (deployment, sets) = (plan.deployment, plan.set_count());
@@ -315,7 +320,7 @@ fn host(
 }
 
 /// The hosts of the drives that one core owns.
-type Hosts = Rc<BTreeMap<(SetIndex, DriveIndex), DirectoryHost>>;
+type Hosts = Rc<BTreeMap<(SetIndex, DriveIndex), LocalHost>>;
 
 async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let core = runtime.core();
@@ -360,9 +365,11 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let stopping = RefCell::new(Some(stopping));
     inlets.stop.attach(&runtime, move |Stop| drop(stopping.borrow_mut().take()));
     let listeners = [shared.clients.clone(), shared.peers.clone()];
-    let pages = Pages::new(places.clone(), gathering.clone(), listeners);
+    let pages =
+        Pages::new(places.clone(), gathering.clone(), listeners, shared.config.memory_bytes);
     let overview = Overview::new(&runtime, places, nodes, inlets.looks);
     if core == CoreId(0) {
+        runtime.spawn(memory::watch(runtime.clone(), shared.config.memory_bytes));
         let (looks, cores) = (shared.looks.clone(), shared.config.cores);
         runtime.spawn(overview.clone().watch(runtime.clone(), store.clone(), looks, cores));
     }

@@ -88,13 +88,19 @@ pub fn seats(topology: &Topology, this: NodeIndex, drives: Vec<Drive>) -> Vec<Ve
 pub fn serve(config: ServerConfig) -> Result<Ended, Refusal> {
     let cores = Options::for_this_machine(0).cores;
     let here = config.sets.iter().flatten().filter(|seat| matches!(seat, Seat::Here(_)));
-    let memory = memory::Budget::of(memory::given(&config.environment)?, cores, here.count());
-    let node = node_config(&config, cores, memory);
+    let memory = memory::Budget::of(memory::given(&config.environment)?, cores, here.count())?;
+    if memory.cores < cores {
+        tracing::warn!(
+            "memory suffices for {} of {cores} cores: raise BASALT_MEMORY to use all",
+            memory.cores
+        );
+    }
+    let node = node_config(&config, memory);
     let config = Arc::new(config);
     node::run(node, move |_| banner::announce(&config, memory)).map_err(refusal_of)
 }
 
-fn node_config(config: &ServerConfig, cores: u16, memory: memory::Budget) -> NodeConfig {
+fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
     let set_drives = config.sets.iter().map(Vec::len).collect();
     let basis = Basis::new(set_drives, config.environment.clone());
     NodeConfig {
@@ -106,7 +112,9 @@ fn node_config(config: &ServerConfig, cores: u16, memory: memory::Budget) -> Nod
         address: config.listen,
         certificates: config.certificates.clone(),
         authorities: config.authorities.clone(),
-        cores,
+        cores: memory.cores,
+        memory_bytes: memory.bytes,
+        connections_bytes: memory.connections_bytes(),
         arena_bytes: memory.arena_bytes,
         index_bytes: memory.index_bytes,
         settings: s3::Settings {

@@ -47,6 +47,12 @@ impl Proposal {
         // This ballot cannot win any more. A classic one may, if enough drives are there at all.
         let may_win = |answer: &Answer| accepted(answer) || refused_for_ballot(answer);
         if self.count(may_win) + self.open(self.all()) < self.ground.quorums.accept {
+            // If the others are full as well, it is certain that nothing was written.
+            if !last
+                && self.answers.values().any(|answer| *answer == Answer::Refused(Refused::Full))
+            {
+                return Step::Linger;
+            }
             return self.give_up(self.ground.quorums.accept);
         }
         if self.phase == Phase::Fast { self.retry() } else { Step::Pause }

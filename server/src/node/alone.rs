@@ -4,7 +4,7 @@ use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::Random;
 use futures_util::future::{join_all, try_join_all};
 
-use super::bay::DirectoryBay;
+use super::bay::LocalBay;
 use super::formation::{self, Found, Plan, Step};
 use super::forming::tell_formed;
 use super::host::{Bay, Host};
@@ -19,7 +19,7 @@ pub(super) async fn form(
     for seats in &config.sets {
         let looks = seats.iter().map(|seat| async move {
             match seat {
-                Seat::Here(drive) => DirectoryBay::new(runtime.clone(), drive.clone()).look().await,
+                Seat::Here(drive) => LocalBay::new(runtime.clone(), drive.clone()).look().await,
                 Seat::There(_) => unreachable!("a node alone has every seat"),
             }
         });
@@ -58,7 +58,7 @@ async fn found_drives(
             founded.push((host, *drive, plan.maps[set].clone()));
         }
     }
-    let failure = |host: &Host<DirectoryBay, GlommioRuntime>, error| {
+    let failure = |host: &Host<LocalBay, GlommioRuntime>, error| {
         let drive = host.name();
         StartFailure::Drive { drive, error }
     };

@@ -1,28 +1,31 @@
-//! A directory as the place of a drive. Nothing but our own data file is ever written there, and a
-//! directory that holds anything else is never formatted.
+//! A directory or a block device as the place of a drive. Nothing but our own data file is ever written into a
+//! directory, and a place that holds anything else is never formatted. Which of the two a path leads to is asked
+//! each time: a drive may be replaced by one of the other kind.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use basalt_engine::Error;
+use basalt_engine::buffer::Buffer;
 use basalt_engine::runtime::{DirectStorage, GlommioRuntime};
-use basalt_engine::seam::{Aside, Clock, Spawn};
+use basalt_engine::seam::{Aside, Clock, Spawn, Storage, WriteSync};
 use basalt_engine::superblock::Copies;
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex};
 
-use super::drives::{self, DATA_FILE, Drive, GIVEN_UP_FILE, SPACE_PERCENT, State};
+use super::drives::device::{self, Device};
+use super::drives::{self, DATA_FILE, Drive, Fault, GIVEN_UP_FILE, SPACE_PERCENT, State};
 use super::formation::{Found, Identity};
 use super::host::Bay;
 use super::mounts;
 
 /// How long a killed process may take to let its files go.
-const DYING_PROCESS: Duration = Duration::from_secs(4);
-const LOCK_LOOK: Duration = Duration::from_millis(20);
+pub(super) const DYING_PROCESS: Duration = Duration::from_secs(4);
+pub(super) const LOCK_LOOK: Duration = Duration::from_millis(20);
 
-pub struct DirectoryBay {
+pub struct LocalBay {
     runtime: GlommioRuntime,
     place: Drive,
     /// Held while the drive is open, against a second process.
@@ -31,13 +34,24 @@ pub struct DirectoryBay {
     was_mounted: Cell<bool>,
 }
 
-impl DirectoryBay {
+impl LocalBay {
     pub fn new(runtime: GlommioRuntime, place: Drive) -> Self {
         Self { runtime, place, lock: RefCell::new(None), was_mounted: Cell::new(false) }
     }
 
-    fn data_file(&self) -> PathBuf {
-        self.place.path.join(DATA_FILE)
+    async fn is_device(&self) -> Result<bool, Error> {
+        self.ask(|path| Ok(device::is_meant(path))).await
+    }
+
+    async fn ask_device<T: Send + 'static>(
+        &self,
+        question: fn(&Device) -> Result<T, Fault>,
+    ) -> Result<T, Error> {
+        let ask = move |path: &Path| {
+            let answer = Device::open(path).and_then(|device| question(&device));
+            answer.map_err(|fault| refused(path, fault.cause, &fault.remedy))
+        };
+        self.ask(ask).await
     }
 
     /// Asks the file system on a thread of its own: one that hangs must not hold up the core.
@@ -75,19 +89,40 @@ impl DirectoryBay {
     /// the file for as long as operations on it are in flight; the directory's lock is free at once and
     /// tells that case from another process that lives.
     async fn open_file(&self) -> Result<DirectStorage, Error> {
-        let give_up = self.runtime.now().plus(DYING_PROCESS);
+        self.take_lock().await?;
         let sharing = self.place.sharing;
         let length_max = self.ask(move |path| length_max(path, sharing)).await?;
+        let hangs = Fault {
+            cause: "the drive hangs: what was under way on it has not ended".to_owned(),
+            remedy: "It is opened when that has ended; dmesg tells of device errors".to_owned(),
+        };
+        self.open_once_free(&self.place.path.join(DATA_FILE), length_max, hangs).await
+    }
+
+    /// What the device holds is looked at again once nobody else can change it.
+    async fn open_device(&self) -> Result<DirectStorage, Error> {
+        self.lock.borrow_mut().take();
+        let storage =
+            self.open_once_free(&self.place.path, BlockCount(0), device::in_use()).await?;
+        self.ask_device(Device::contents).await?;
+        storage.probe().await?;
+        Ok(storage)
+    }
+
+    async fn open_once_free(
+        &self,
+        path: &Path,
+        length_max: BlockCount,
+        in_use: Fault,
+    ) -> Result<DirectStorage, Error> {
+        let give_up = self.runtime.now().plus(DYING_PROCESS);
         loop {
-            match DirectStorage::open(&self.runtime, &self.data_file(), length_max).await {
+            match DirectStorage::open(&self.runtime, path, length_max).await {
                 Err(Error::InUse { .. }) if self.runtime.now() < give_up => {
                     self.runtime.sleep(LOCK_LOOK).await;
                 }
-                Err(Error::InUse { path }) => {
-                    let reason =
-                        "the drive hangs: what was under way on it has not ended".to_owned();
-                    let remedy = "It is opened when that has ended; dmesg tells of device errors";
-                    return Err(refused(&path, reason, remedy));
+                Err(Error::InUse { .. }) => {
+                    return Err(refused(path, in_use.cause, &in_use.remedy));
                 }
                 result => return result,
             }
@@ -95,7 +130,7 @@ impl DirectoryBay {
     }
 }
 
-impl Bay for DirectoryBay {
+impl Bay for LocalBay {
     type Storage = DirectStorage;
 
     fn name(&self) -> String {
@@ -106,7 +141,7 @@ impl Bay for DirectoryBay {
         let (terms, was_mounted) = (self.place.terms, self.was_mounted.get());
         let look = move |path: &Path| {
             let state = drives::look(path, terms);
-            Ok((state, was_mounted && !mounts::is_mounted(path)))
+            Ok((state, was_mounted && path.is_dir() && !mounts::is_mounted(path)))
         };
         match self.ask(look).await {
             Err(error) => return Found::Unusable(error.to_string()),
@@ -117,8 +152,10 @@ impl Bay for DirectoryBay {
             Ok((State::Blank, false)) => return Found::Blank,
             Ok((State::Ours, _)) => {}
         }
-        let opened = match self.take_lock().await {
-            Ok(()) => self.open_file().await,
+        let is_device = self.is_device().await;
+        let opened = match is_device.clone() {
+            Ok(true) => self.open_device().await,
+            Ok(false) => self.open_file().await,
             Err(error) => Err(error),
         };
         let copies = match opened {
@@ -139,6 +176,14 @@ impl Bay for DirectoryBay {
                 forming: superblock.forming,
                 map: superblock.map.clone(),
             }),
+            None if is_device == Ok(true) => match self.ask_device(Device::check_unused).await {
+                Ok(()) if copies.is_blank() => Found::Blank,
+                _ => Found::Unusable(format!(
+                    "the device has no valid superblock. Empty it to have the drive filled again \
+                     from the others: {}",
+                    device::emptying(&self.place.path)
+                )),
+            },
             // A format that a power cut interrupted before anything was there to lose.
             None if copies.is_blank() => Found::Blank,
             None => Found::Unusable(format!(
@@ -149,7 +194,9 @@ impl Bay for DirectoryBay {
     }
 
     async fn open(&self) -> Result<DirectStorage, Error> {
-        self.take_lock().await?;
+        if self.is_device().await? {
+            return self.open_device().await;
+        }
         let storage = self.open_file().await?;
         self.was_mounted.set(self.ask(|path| Ok(mounts::is_mounted(path))).await?);
         self.note_use();
@@ -157,10 +204,21 @@ impl Bay for DirectoryBay {
     }
 
     async fn is_given_up(&self) -> bool {
-        self.ask(|path| Ok(path.join(GIVEN_UP_FILE).exists())).await.unwrap_or(false)
+        let is_given_up = |path: &Path| match device::is_meant(path) {
+            true => Ok(Device::open(path).is_ok_and(|device| device.is_given_up())),
+            false => Ok(path.join(GIVEN_UP_FILE).exists()),
+        };
+        self.ask(is_given_up).await.unwrap_or(false)
     }
 
     async fn create(&self) -> Result<DirectStorage, Error> {
+        if self.is_device().await? {
+            let storage = self.open_device().await?;
+            storage
+                .write(device::GIVEN_UP_AT, Buffer::zeroed(BlockCount(1)), WriteSync::Cached)
+                .await?;
+            return Ok(storage);
+        }
         self.take_lock().await?;
         let sharing = self.place.sharing;
         let make_room = move |path: &Path| {
@@ -168,7 +226,7 @@ impl Bay for DirectoryBay {
             length_max(path, sharing)
         };
         let length_max = self.ask(make_room).await?;
-        DirectStorage::create(&self.runtime, &self.data_file(), length_max).await
+        DirectStorage::create(&self.runtime, &self.place.path.join(DATA_FILE), length_max).await
     }
 }
 

@@ -15,6 +15,7 @@ use basalt_net::reach::Reach;
 use basalt_net::service;
 use basalt_net::wire::handshake::Identity;
 
+use super::memory::Allowance;
 use super::peering::{Caller, Serving};
 use super::secure::Acceptor;
 use super::stream::HttpStream;
@@ -47,6 +48,7 @@ pub(super) struct Door<F> {
     acceptor: Option<Acceptor>,
     stopped: F,
     clients: Rc<Cell<usize>>,
+    buffers: Allowance,
 }
 
 impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
@@ -61,7 +63,8 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
         let acceptor = certificates.map(|found| Acceptor::watch(runtime, found)).transpose();
         let acceptor = acceptor.map_err(std::io::Error::other)?;
         let (runtime, clients) = (runtime.clone(), Rc::default());
-        Ok(Self { runtime, server, peers, acceptor, stopped, clients })
+        let buffers = Allowance::of(config.connections_bytes);
+        Ok(Self { runtime, server, peers, acceptor, stopped, clients, buffers })
     }
 
     /// Listens for clients, and for peers unless they have an address of their own.
@@ -136,7 +139,10 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
     ) {
         let stopped = self.stopped.clone();
         match admission {
-            Admission::Served => self.server.serve_connection(stream, from, stopped).await,
+            Admission::Served => {
+                let grant = self.buffers.grant();
+                self.server.serve_connection(stream, from, grant.buffer_bytes(), stopped).await;
+            }
             Admission::TurnedAway | Admission::Closed => {
                 self.server.turn_away(stream, from, stopped).await;
             }

@@ -1,4 +1,4 @@
-//! Looks at the directories that are to be drives, before anything is opened or written in them.
+//! Looks at the directories and block devices ([`device`]) that are to be drives, before anything is opened or written in them.
 //!
 //! Invariants: nothing is ever written into a directory here (a first start makes missing ones,
 //! durably); a directory that holds anything else than a drive of ours is refused, never formatted, and
@@ -7,15 +7,18 @@
 //! stops the start. What is wrong with one drive stops only a first start: later the node decides
 //! whether the others suffice, and [`look`] tells it of each drive again while it runs.
 
+pub mod device;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::mounts;
 use crate::refusal::Refusal;
+use device::Device;
 
 /// The one file of a drive, in its directory.
 pub const DATA_FILE: &str = "basalt.data";
@@ -51,7 +54,7 @@ impl fmt::Display for Fault {
 pub enum State {
     /// Empty, or as mkfs leaves it.
     Blank,
-    /// It has a data file; what that says is for the drive to read.
+    /// It has a data file, or is a device with a superblock; what that says is for the drive to read.
     Ours,
     Refused(Fault),
 }
@@ -61,7 +64,7 @@ pub enum State {
 pub struct Drive {
     pub path: PathBuf,
     pub state: State,
-    /// Device number of the file system; drives with the same number share its space.
+    /// Device number of the file system or device; drives with the same number share its space.
     pub device: u64,
     /// Usable drives of this node on that file system, this one included.
     pub sharing: usize,
@@ -91,6 +94,9 @@ pub fn unmake(path: &Path) -> io::Result<()> {
 /// What stands at the place of a drive now. Makes nothing.
 pub fn look(path: &Path, terms: Terms) -> State {
     let state = || {
+        if device::is_meant(path) {
+            return Device::open(path)?.contents();
+        }
         let directory = Directory::open(path)?;
         directory.file_system(terms)?;
         let state = contents(path)?;
@@ -119,7 +125,7 @@ impl Drive {
     }
 }
 
-/// What was found. The directories stay locked against other processes until this is dropped.
+/// What was found. The drives stay locked against other processes until this is dropped.
 pub struct Examination {
     /// As the paths were given.
     pub drives: Vec<Drive>,
@@ -131,34 +137,42 @@ pub struct Examination {
 /// yet: later a directory that is missing is a drive that is missing, and an empty one in its place
 /// would be taken for its replacement.
 pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, Refusal> {
-    let first_start = !paths.iter().any(|path| path.join(DATA_FILE).exists());
-    let open = if first_start { Directory::open_or_make } else { Directory::open };
+    let first_start = !paths.iter().any(|path| holds_drive(path));
+    let open = |path: &Path| match device::is_meant(path) {
+        true => Device::open(path).map(Place::Device),
+        false if first_start => Directory::open_or_make(path).map(Place::Directory),
+        false => Directory::open(path).map(Place::Directory),
+    };
     let there: Vec<bool> = paths.iter().map(|path| path.exists()).collect();
     let opened: Vec<_> = paths.iter().map(|path| open(path)).collect();
-    check_distinct(&opened)?;
+    check_distinct(paths, &opened)?;
     let root_device = root_device();
     let terms = Terms { allow_buffered, may_be_on_root: true };
 
     let mut drives = Vec::new();
     let mut locks = Vec::new();
     let mut warnings = Vec::new();
-    for ((path, directory), there) in paths.iter().zip(opened).zip(there) {
+    for ((path, place), there) in paths.iter().zip(opened).zip(there) {
         let mut drive = Drive::new(path, State::Blank, 0, allow_buffered);
-        drive.made = !there && directory.is_ok();
-        let examined = directory.and_then(|directory| {
-            let warning = directory.file_system(terms)?;
-            Ok((contents(path)?, warning, directory))
+        drive.made = !there && matches!(place, Ok(Place::Directory(_)));
+        let examined = place.and_then(|place| match place {
+            Place::Device(device) => {
+                drive.state = device.contents()?;
+                locks.push(device.claim()?);
+                (drive.device, drive.space_bytes) = (device.number, device.length.bytes());
+                Ok(None)
+            }
+            Place::Directory(directory) => {
+                let warning = directory.file_system(terms)?;
+                (drive.state, drive.device) = (contents(path)?, directory.device);
+                warnings.extend(warning);
+                Ok(Some(directory))
+            }
         });
         match examined {
             Err(fault) => drive.refuse(fault),
-            Ok((state, warning, directory)) => {
-                drive.state = state;
-                drive.device = directory.device;
-                warnings.extend(warning);
-                if directory.lock()? {
-                    locks.push(directory.file);
-                }
-            }
+            Ok(Some(directory)) if directory.lock()? => locks.push(directory.file),
+            Ok(_) => {}
         }
         drives.push(drive);
     }
@@ -168,6 +182,23 @@ pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, R
     set_terms(&mut drives, root_device);
     warnings.extend(root_warning(&drives, root_device));
     Ok(Examination { drives, warnings, _locks: locks })
+}
+
+fn holds_drive(path: &Path) -> bool {
+    match device::is_meant(path) {
+        true => Device::open(path).and_then(|device| device.contents()) == Ok(State::Ours),
+        false => path.join(DATA_FILE).exists(),
+    }
+}
+
+/// Where the bytes of the drive at `path` stand.
+pub fn storage_of(path: &Path) -> PathBuf {
+    if device::is_meant(path) { path.to_owned() } else { path.join(DATA_FILE) }
+}
+
+enum Place {
+    Directory(Directory),
+    Device(Device),
 }
 
 /// A directory that is there and can be read.
@@ -192,14 +223,8 @@ impl Directory {
 
     fn open(path: &Path) -> Result<Self, Fault> {
         let metadata = fs::metadata(path).map_err(|error| unreadable(&error))?;
-        if metadata.file_type().is_block_device() {
-            return Err(Fault::new(
-                "it is a block device, and this release keeps drives in directories",
-                "make a file system on it (mkfs.xfs), mount it, and name the mount point",
-            ));
-        }
         if !metadata.is_dir() {
-            return Err(Fault::new("it is not a directory", "name a directory"));
+            return Err(Fault::new("it is not a directory", "name a directory or a block device"));
         }
         let file = File::open(path).map_err(|error| unreadable(&error))?;
         let metadata = file.metadata().map_err(|error| unreadable(&error))?;
@@ -256,6 +281,13 @@ pub fn check_stopped(path: &Path) -> Result<(), Refusal> {
         let what = format!("{} cannot be read as a drive", path.display());
         Refusal::machine(what, fault.cause, fault.remedy)
     };
+    if device::is_meant(path) {
+        let device = Device::open(path).map_err(refused)?;
+        return match device.contents().map_err(refused)? {
+            State::Ours => device.claim().map(drop).map_err(refused),
+            _ => Err(refused(Fault::new("it is empty", "name the device of a drive"))),
+        };
+    }
     let directory = Directory::open(path).map_err(refused)?;
     directory.lock()?;
     match contents(path).map_err(refused)? {
@@ -267,19 +299,22 @@ pub fn check_stopped(path: &Path) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses unless a new drive may be put into the directory.
+/// Refuses unless a new drive may be put into the directory, or on the device.
 pub fn check_vacant(path: &Path) -> Result<(), Refusal> {
     let refused = |fault: Fault| {
         let what = format!("{} cannot be given to a new drive", path.display());
         Refusal::machine(what, fault.cause, fault.remedy)
     };
-    Directory::open(path).map_err(refused)?;
-    match contents(path).map_err(refused)? {
+    let state = match device::is_meant(path) {
+        true => Device::open(path).and_then(|device| device.contents()),
+        false => Directory::open(path).and_then(|_| contents(path)),
+    };
+    match state.map_err(refused)? {
         State::Blank => Ok(()),
         _ => Err(refused(Fault::new(
             "a drive stands there",
-            "leave it as it is: if it can be used, the server does so. If it is to be given up, empty the \
-             directory first",
+            "leave it as it is: if it can be used, the server does so. If it is to be given up, empty it \
+             first",
         ))),
     }
 }
@@ -414,20 +449,22 @@ fn lock_holder(locks: &str, device: u64, inode: u64) -> Option<u32> {
     })
 }
 
-fn check_distinct(opened: &[Result<Directory, Fault>]) -> Result<(), Refusal> {
-    let mut seen: BTreeMap<(u64, u64), &Path> = BTreeMap::new();
-    for directory in opened.iter().flatten() {
-        let place = (directory.device, directory.inode);
-        if let Some(other) = seen.insert(place, &directory.path) {
+fn check_distinct(paths: &[PathBuf], opened: &[Result<Place, Fault>]) -> Result<(), Refusal> {
+    let mut seen = BTreeMap::new();
+    for (path, place) in paths.iter().zip(opened) {
+        let (kind, which) = match place {
+            Ok(Place::Directory(found)) => ("directory", (found.device, Some(found.inode))),
+            Ok(Place::Device(found)) => ("device", (found.number, None)),
+            Err(_) => continue,
+        };
+        if let Some(other) = seen.insert(which, path) {
             return Err(Refusal::machine(
+                format!("{} and {} are the same {kind}", other.display(), path.display()),
                 format!(
-                    "{} and {} are the same directory",
-                    other.display(),
-                    directory.path.display()
+                    "a link or a mount makes one {kind} appear twice; as two drives it would be \
+                     one loss away from losing two shards"
                 ),
-                "a link or a mount makes one directory appear twice; as two drives it would be \
-                 one loss away from losing two shards",
-                "name each directory once",
+                format!("name each {kind} once"),
             ));
         }
     }
@@ -482,6 +519,9 @@ fn share_space(drives: &mut [Drive]) {
     }
     for drive in drives.iter_mut().filter(|drive| drive.is_usable()) {
         drive.sharing = sharing[&drive.device];
+        if device::is_meant(&drive.path) {
+            continue;
+        }
         let held = fs::metadata(drive.path.join(DATA_FILE)).map_or(0, |file| file.len());
         let free =
             rustix::fs::statvfs(&drive.path).map_or(0, |space| space.f_bavail * space.f_frsize);

@@ -29,7 +29,7 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, join_all, select};
 use futures_util::lock::Mutex;
 
-use super::bay::DirectoryBay;
+use super::bay::LocalBay;
 use super::drives::{self, Drive};
 use super::formation::{self, Decision, Found, Plan, Step};
 use super::founding::{Declined, Ground, Ticket};
@@ -358,7 +358,7 @@ impl Here {
     async fn look(&self, first: SetIndex) -> Vec<Found> {
         let _turn = self.turns.lock().await;
         let looks = self.seats_from(first).map(|(_, _, drive)| async move {
-            DirectoryBay::new(self.runtime.clone(), drive.clone()).look().await
+            LocalBay::new(self.runtime.clone(), drive.clone()).look().await
         });
         join_all(looks).await
     }
@@ -417,8 +417,8 @@ impl Here {
         set: SetIndex,
         position: DriveIndex,
         drive: &Drive,
-    ) -> Rc<Host<DirectoryBay, GlommioRuntime>> {
-        let bay = DirectoryBay::new(self.runtime.clone(), drive.clone());
+    ) -> Rc<Host<LocalBay, GlommioRuntime>> {
+        let bay = LocalBay::new(self.runtime.clone(), drive.clone());
         Host::new(bay, self.runtime.clone(), deployment, sets, set, position, Sizes::default())
     }
 }

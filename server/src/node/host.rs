@@ -34,7 +34,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Naps for which what a drive has in memory is kept after it fell silent: a minute.
 const NAPS_KEPT: u32 = 240;
 
-/// The place a drive is put in: a directory on a machine, or its likeness in a simulation.
+/// The place a drive is put in: a directory or device of a machine, or its likeness in a simulation.
 pub trait Bay: 'static {
     type Storage: Storage;
     /// What an operator reads: the path.

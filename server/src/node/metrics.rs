@@ -31,6 +31,7 @@ pub(super) struct Pages {
     places: Rc<Places>,
     gathering: Gathering,
     listeners: [Spread; 2],
+    memory_bytes: u64,
 }
 
 /// The cluster as it is now.
@@ -40,8 +41,13 @@ struct Cluster {
 }
 
 impl Pages {
-    pub(super) fn new(places: Rc<Places>, gathering: Gathering, listeners: [Spread; 2]) -> Self {
-        Self { places, gathering, listeners }
+    pub(super) fn new(
+        places: Rc<Places>,
+        gathering: Gathering,
+        listeners: [Spread; 2],
+        memory_bytes: u64,
+    ) -> Self {
+        Self { places, gathering, listeners, memory_bytes }
     }
 
     /// `used` is what buckets have, where that is known.
@@ -71,13 +77,13 @@ impl Pages {
                 overview.look(|sets| teller.drives(&nodes, sets, &mut text));
                 teller.requests(self.gathering.sum().await.as_ref(), &mut text);
                 teller.connections(&self.listeners, &mut text);
-                teller.readings(&process::process(), &mut text);
+                teller.readings(&process::process(self.memory_bytes), &mut text);
             }
             MetricsPage::Node => {
                 overview.look(|sets| teller.drives(&[self.places.this], sets, &mut text));
                 teller.requests(self.gathering.sum().await.as_ref(), &mut text);
                 teller.connections(&self.listeners, &mut text);
-                teller.readings(&process::process(), &mut text);
+                teller.readings(&process::process(self.memory_bytes), &mut text);
             }
             MetricsPage::Bucket => {
                 teller.buckets(self.gathering.sum().await.as_ref(), &mut text);

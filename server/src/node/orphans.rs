@@ -1,12 +1,15 @@
 //! Payload that operations left behind which did not come to an end: found on the drives that a set has here, and freed
 //! when it has been there for longer than any operation takes from sealing its shards to having them named. A writer
 //! that takes longer all the same is fenced ([`crate::object::Renewal`]).
+//!
+//! However many there are, one window of them is in memory. It moves on when what it had at first has come of age.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use basalt_engine::request::Orphan;
+use basalt_engine::request::{Orphan, Request};
 use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::join_all;
@@ -22,6 +25,28 @@ const ORPHAN_AGE: Duration = Duration::from_secs(60);
 const STAGING_IDLE_MAX: Duration = Duration::from_secs(3600);
 /// Orphans that are looked at at the same time.
 const IN_FLIGHT: usize = 8;
+/// Orphans that one request asks a drive for, and requests that make a window.
+const PAGE_PAYLOADS: u32 = 256;
+const WINDOW_PAGES: usize = 32;
+
+/// The orphans that are watched.
+#[derive(Default)]
+struct Window {
+    after: Option<PayloadId>,
+    /// When the first look at it ended.
+    since: Option<Moment>,
+    seen: BTreeMap<(DriveIndex, PayloadId), Moment>,
+}
+
+impl Window {
+    /// After a look from `begun` to `ended`, which got as far as `next`.
+    fn move_on(&mut self, begun: Moment, ended: Moment, next: Option<PayloadId>) {
+        let is_of_age = begun.since(*self.since.get_or_insert(ended)) >= ORPHAN_AGE;
+        if is_of_age || self.after == next {
+            (self.after, self.since) = (next, None);
+        }
+    }
+}
 
 /// Runs for as long as the core does. What a former life of a drive has left goes at once where all drives are here: on
 /// another node its writer may have outlived it.
@@ -30,34 +55,38 @@ pub async fn sweep_forever<M: Mailbox, R: Runtime>(
     set: SetIndex,
     seats: Seats,
 ) {
-    let mut seen = BTreeMap::new();
+    let mut window = Window::default();
     loop {
-        sweep(&store, set, &seats, &mut seen).await;
+        sweep(&store, set, &seats, &mut window).await;
         store.runtime().clone().sleep(SWEEP_INTERVAL).await;
     }
 }
 
-async fn sweep<M: Mailbox, R: Runtime>(
+/// Looks at the window. Answers what has been there for long enough, and on which drives.
+async fn look<M: Mailbox, R: Runtime>(
     store: &Store<M, R>,
     set: SetIndex,
     seats: &Seats,
-    seen: &mut BTreeMap<(DriveIndex, PayloadId), Moment>,
-) {
-    let now = store.runtime().now();
-    let drives = || seats.drives().iter();
+    window: &mut Window,
+) -> Vec<(Orphan, Vec<DriveIndex>)> {
+    let begun = store.runtime().now();
     let may_go_at_once = seats.are_all_here();
-    let before = std::mem::take(seen);
-    let told = drives().map(|drive| store.orphans(set, drive));
-    let told = join_all(told).await;
+    let before = std::mem::take(&mut window.seen);
     // The shards of one payload are freed together: one look at its key is enough.
     let mut ripe: BTreeMap<PayloadId, (Orphan, Vec<DriveIndex>)> = BTreeMap::new();
-    for (drive, orphans) in drives().zip(told) {
-        // A drive that does not answer is asked again next time.
-        for orphan in orphans.into_iter().flatten() {
+    // A drive that is being filled may have shards whose records it has yet to learn.
+    let members = store.map(set).drives;
+    let drives = seats.drives().iter().filter(|drive| members[usize::from(drive.0)].voting);
+    let (drives, mut after): (DriveSet, _) = (drives.collect(), window.after);
+    for _ in 0..WINDOW_PAGES {
+        let request = || Request::Orphans { after, limit: PAGE_PAYLOADS };
+        let (page, next) = store.payload_page(set, drives, request).await;
+        let now = store.runtime().now();
+        for (drive, orphan) in page {
             let place = (drive, orphan.payload);
             let since = before.get(&place).copied().unwrap_or(now);
             if orphan.sealed {
-                seen.insert(place, since);
+                window.seen.insert(place, since);
             }
             let is_ripe = match orphan.sealed {
                 true => (orphan.former_life && may_go_at_once) || now.since(since) >= ORPHAN_AGE,
@@ -68,8 +97,22 @@ async fn sweep<M: Mailbox, R: Runtime>(
                 ripe.entry(payload).or_insert_with(|| (orphan, Vec::new())).1.push(drive);
             }
         }
+        after = next;
+        if after.is_none() {
+            break;
+        }
     }
-    let ripe: Vec<_> = ripe.into_values().collect();
+    window.move_on(begun, store.runtime().now(), after);
+    ripe.into_values().collect()
+}
+
+async fn sweep<M: Mailbox, R: Runtime>(
+    store: &Store<M, R>,
+    set: SetIndex,
+    seats: &Seats,
+    window: &mut Window,
+) {
+    let ripe = look(store, set, seats, window).await;
     let (mut freed, mut renewal) = (0, Renewal::default());
     for ripe in ripe.chunks(IN_FLIGHT) {
         // Some stay for long: an upload may have chosen a part that was overwritten since. The map is not renewed
@@ -100,5 +143,49 @@ async fn sweep<M: Mailbox, R: Runtime>(
     }
     if freed > 0 {
         tracing::info!(set = set.0, freed, "freed payload that nothing needs any more");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use basalt_engine::request::{Reply, SmallShard};
+    use basalt_engine::seam::Clock;
+    use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId};
+
+    use super::*;
+    use crate::object::testing::TestStore;
+
+    #[test]
+    fn orphans_are_gone_through_window_by_window() {
+        const WINDOW: usize = WINDOW_PAGES * PAGE_PAYLOADS as usize;
+        const ORPHANS: usize = WINDOW + 1000;
+        let world = TestStore::new(1, 1_700_000_000_000);
+        let (store, drive) = (world.store.for_records(), world.mailbox.drives[0].clone());
+        world.simulation.block_on(&world.runtime, async move {
+            let key = Key::new(Keyspace::Objects, Incarnation(1), b"key");
+            for payload in (1..=ORPHANS as u128).map(PayloadId) {
+                let (key, operation) = (key.clone(), OperationId(payload.0));
+                let shard = SmallShard::copy(payload, "left".into());
+                let staged = drive.handle(Request::StageSmall { payload, key, operation, shard });
+                assert!(matches!(staged.await, Reply::Done));
+            }
+            let (set, seats) = (SetIndex(0), Seats::all_here(4));
+            let (mut window, mut ripe) = (Window::default(), BTreeSet::new());
+            // Those that stay, as if they were needed, hide no others.
+            for _ in 0..8 {
+                let found = look(&store, set, &seats, &mut window).await;
+                assert!(found.len() <= WINDOW && window.seen.len() <= WINDOW);
+                ripe.extend(found.into_iter().map(|(orphan, _)| orphan.payload));
+                store.runtime().sleep(SWEEP_INTERVAL).await;
+            }
+            assert_eq!(ripe.len(), ORPHANS);
+            for _ in 0..8 {
+                sweep(&store, set, &seats, &mut window).await;
+                store.runtime().sleep(SWEEP_INTERVAL).await;
+            }
+            assert_eq!(drive.payload_count(), 0);
+        });
     }
 }

@@ -28,7 +28,7 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, join_all, select};
 use rustls::ClientConfig;
 
-use super::bay::DirectoryBay;
+use super::bay::LocalBay;
 use super::drives::Drive;
 use super::ending::Ending;
 use super::frost::Frost;
@@ -284,7 +284,7 @@ impl Serving {
                     forming: false,
                     map: status.map,
                 },
-                _ => DirectoryBay::new(runtime, drive).look().await.into(),
+                _ => LocalBay::new(runtime, drive).look().await.into(),
             };
             SeatFound { set, position, standing }
         }

@@ -15,11 +15,18 @@ pub(super) struct Reading {
     pub(super) value: f64,
 }
 
-/// Of this process.
-pub(super) fn process() -> Vec<Reading> {
+pub(super) fn resident_bytes() -> Option<u64> {
+    let sizes = fs::read_to_string("/proc/self/statm").ok()?;
+    let pages: u64 = sizes.split_whitespace().nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
+}
+
+/// Of this process, which has a budget of `memory_bytes`.
+pub(super) fn process(memory_bytes: u64) -> Vec<Reading> {
     let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let (stat, page_bytes) = (text("/proc/self/stat"), rustix::param::page_size());
     let mut readings = of_stat(&stat, page_bytes, &text("/proc/uptime"), &text("/proc/stat"));
+    readings.push(gauge("basalt_memory_limit_bytes", "Budget of the node.", memory_bytes as f64));
     readings.extend(of_io(&text("/proc/self/io")));
     readings.extend(of_limits(&text("/proc/self/limits")));
     let open = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
@@ -178,8 +185,8 @@ mod tests {
 
     #[test]
     fn this_process_is_described() {
-        let names: Vec<_> = process().iter().map(|reading| reading.name).collect();
+        let names: Vec<_> = process(1 << 30).iter().map(|reading| reading.name).collect();
         assert!(names.contains(&"minio_node_process_cpu_total_seconds"), "{names:?}");
-        assert!(process().iter().chain(&machine()).all(|reading| reading.value >= 0.0));
+        assert!(process(1 << 30).iter().chain(&machine()).all(|reading| reading.value >= 0.0));
     }
 }

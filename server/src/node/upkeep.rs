@@ -35,6 +35,8 @@ const OTHERS_AFTER: Duration = Duration::from_secs(6);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
 /// Between two pages of parts, while there are some whose objects are gone.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(100);
+/// Else so long for each object of a page.
+const OBJECT_REST: Duration = Duration::from_millis(100);
 /// Uploads are swept so soon after a start, however long the interval: servers are restarted.
 const FIRST_UPLOAD_SWEEP: Duration = Duration::from_secs(300);
 /// Between two lines about drives that are full.
@@ -115,6 +117,8 @@ pub async fn release_relocated_forever<M: Mailbox, R: Runtime>(
                 after = released.next;
                 if released.shards > 0 {
                     rest = RELEASE_INTERVAL;
+                } else if after.is_some() {
+                    rest = (OBJECT_REST * released.objects as u32).clamp(LOOK_INTERVAL, rest);
                 }
                 if released.shards > 0 {
                     let freed = released.shards;

@@ -36,27 +36,27 @@ pub struct Vacancy {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Hesitation {
     #[error(
-        "its directory is empty, and {missing} drives of its set are not there or hold nothing yet: the \
+        "it is empty, and {missing} drives of its set are not there or hold nothing yet: the \
          others cannot fill it. Mount them, or put them back"
     )]
     NothingToFillFrom { missing: usize },
     #[error(
-        "its directory is empty, and {missing} drives of its set are not there or not full yet, while its \
+        "it is empty, and {missing} drives of its set are not there or not full yet, while its \
          objects can do without {spare}. Mount them, or put them back"
     )]
     TooManyMissing { missing: usize, spare: usize },
     #[error(
-        "its directory has been empty since the node started, and {missing} drives of its set are not there \
+        "it has been empty since the node started, and {missing} drives of its set are not there \
          or not full yet. Mount them, or put them back"
     )]
     OneOfSeveral { missing: usize },
     #[error(
-        "its directory has been empty since the node started, and too few drives of its set are there to be sure \
+        "it has been empty since the node started, and too few drives of its set are there to be sure \
          that none of these was replaced itself. Mount it, or put it back"
     )]
     NoMajority,
     #[error(
-        "its directory has been empty since the node started. If nothing is mounted there within {} minutes, \
+        "it has been empty since the node started. If nothing is mounted there within {} minutes, \
          it is filled from the other drives",
         .patience.as_secs().div_ceil(60)
     )]

@@ -58,9 +58,14 @@ pub enum Error {
     QuotaExceeded { bytes_max: u64 },
     #[error("the drives of set {} are full", set.0)]
     Full { set: SetIndex },
-    /// The outcome could not be learned in time: it may or may not have happened.
-    #[error("the outcome is not known: set {} did not answer in time", set.0)]
-    Unknown { set: SetIndex },
+    /// The outcome could not be learned in time: it may or may not have happened. Where the set `is_full`, too
+    /// few of its drives had room for the record, and some may have it.
+    #[error(
+        "the outcome is not known: set {} {}",
+        set.0,
+        if *is_full { "is full but for some of its drives" } else { "did not answer in time" }
+    )]
+    Unknown { set: SetIndex, is_full: bool },
     /// Fewer intact shards than the payload needs can be reached.
     #[error("payload on set {} cannot be read now: {short_by} more intact shard(s) needed", set.0)]
     Unreadable { set: SetIndex, short_by: u32 },
@@ -79,6 +84,12 @@ pub enum Error {
     /// The key's partition went to another set meanwhile; nothing was done.
     #[error("the key is moving to another set; try again")]
     Moved,
+}
+
+impl Error {
+    pub fn unknown(set: SetIndex) -> Self {
+        Self::Unknown { set, is_full: false }
+    }
 }
 
 /// What a body can have wrong with it.

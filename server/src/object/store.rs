@@ -24,6 +24,7 @@ use super::payload::admission::Admission;
 use super::payload::hashing::Hashing;
 use super::payload::layout::Spread;
 use super::repair::lost::Missed;
+use super::upload::family::Ending;
 
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 /// Of the room for payload on its way to drives, this part again is for bodies whose size is not known.
@@ -85,6 +86,7 @@ struct Core<M, R> {
     missed: RefCell<Missed>,
     unfinished: RefCell<Unfinished>,
     quotas: quota::Known,
+    ending: RefCell<Ending>,
     hashing: Hashing,
     writing: Admission,
     reading: Admission,
@@ -147,6 +149,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             missed: RefCell::default(),
             unfinished: RefCell::default(),
             quotas: quota::Known::default(),
+            ending: RefCell::default(),
             hashing: Hashing::default(),
             writing: Admission::new(deployment.admitted_bytes_max),
             reading: Admission::new(deployment.admitted_bytes_max),
@@ -171,6 +174,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
     pub(super) fn quotas(&self) -> &quota::Known {
         &self.core.quotas
+    }
+    pub(super) fn ending(&self) -> &RefCell<Ending> {
+        &self.core.ending
     }
     /// Room for payload on its way to drives.
     pub(super) fn writing(&self) -> &Admission {

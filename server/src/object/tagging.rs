@@ -99,7 +99,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                 Err(Error::PreconditionFailed | Error::NoSuchKey) => {}
                 // Others went first, and nobody can tell any more whether these tags were there in between. Whoever
                 // asked would only ask again.
-                Err(Error::Unknown { .. }) if self.runtime().now() < patience => {}
+                Err(Error::Unknown { is_full: false, .. }) if self.runtime().now() < patience => {}
                 outcome => return outcome.map(|()| shown),
             }
         }

@@ -98,6 +98,16 @@ impl TestStore {
 
     /// As [`Self::new`], with parts that may be as short as that.
     pub(crate) fn with_parts(seed: u64, now_ms: i64, part_bytes_min: u64) -> Self {
+        Self::with_drives(seed, now_ms, part_bytes_min, BlockCount(1 << 18))
+    }
+
+    /// As [`Self::with_parts`], on drives of that length.
+    pub(crate) fn with_drives(
+        seed: u64,
+        now_ms: i64,
+        part_bytes_min: u64,
+        length: BlockCount,
+    ) -> Self {
         let simulation = Simulation::new(seed);
         let runtime = simulation.group();
         runtime.set_wall(WallSkew { offset_ms: now_ms - WALL_START_MS, drift_ppm: 0 });
@@ -109,7 +119,7 @@ impl TestStore {
         let drives = simulation.block_on(&runtime, async move {
             let mut drives = Vec::new();
             for position in 0..DRIVES {
-                let disk = SimDisk::new(seed ^ u64::from(position), BlockCount(1 << 18));
+                let disk = SimDisk::new(seed ^ u64::from(position), length);
                 drives.push(form(&formatting, &disk, position, &formed_map).await);
             }
             drives

@@ -5,6 +5,7 @@
 //! first bytes tell when the upload began: keys of uploads are in order of name, then of time.
 
 pub(super) mod checksums;
+pub(super) mod family;
 pub(super) mod multipart;
 pub(super) mod parts;
 mod pieces;

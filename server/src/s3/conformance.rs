@@ -15,6 +15,7 @@ mod pauses;
 mod quotas;
 mod races;
 mod ranges;
+mod space;
 mod words;
 
 use base64::Engine;

@@ -26,8 +26,6 @@ use super::tally::Tally;
 use super::watch::{Verdict, Watch};
 use super::{Patience, Server};
 
-/// Measured: smaller buffers cost reads, larger ones page faults and waiting neighbours.
-const BUFFER_BYTES_MAX: usize = 1 << 20;
 /// What is longer is not read to its end, and refused without S3's words. S3's own limits, which
 /// are lower, are the service's.
 const HEAD_BYTES_MAX: usize = 20 << 10;
@@ -37,9 +35,14 @@ const DROPPED_AT_ONCE: usize = 16;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Serves requests of `peer` on `stream` until either side closes it. Once `stop` resolves, the request
-    /// in progress is finished and no other is taken.
-    pub async fn serve_connection<S>(&self, stream: S, peer: IpAddr, stop: impl Future<Output = ()>)
-    where
+    /// in progress is finished and no other is taken. Up to `buffer_bytes` are read ahead.
+    pub async fn serve_connection<S>(
+        &self,
+        stream: S,
+        peer: IpAddr,
+        buffer_bytes: usize,
+        stop: impl Future<Output = ()>,
+    ) where
         S: Read + Write + Unpin + 'static,
     {
         let watch = Rc::new(Watch::new(self.inner.runtime.clone(), self.inner.patience));
@@ -55,7 +58,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             tally: Rc::clone(&self.inner.tally),
             lacks_room: Box::new(move || store.lacks_room_to_read()),
         };
-        serve(stream, &self.inner.runtime, seen, service, stop).await;
+        serve(stream, &self.inner.runtime, seen, buffer_bytes, service, stop).await;
     }
 }
 
@@ -80,7 +83,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             tally: Rc::clone(&self.inner.tally),
             lacks_room: Box::new(|| true),
         };
-        serve(stream, &self.inner.runtime, seen, service, stop).await;
+        serve(stream, &self.inner.runtime, seen, 2 * HEAD_BYTES_MAX, service, stop).await;
     }
 }
 
@@ -88,6 +91,7 @@ async fn serve<S, R, F, B>(
     stream: S,
     runtime: &R,
     seen: Seen<R>,
+    buffer_bytes: usize,
     service: F,
     stop: impl Future<Output = ()>,
 ) where
@@ -101,7 +105,7 @@ async fn serve<S, R, F, B>(
     let stream = Watched { stream, watch: Rc::clone(&watch), tally, is_shut: false };
     let mut connection = pin!(
         http1::Builder::new()
-            .max_buf_size(BUFFER_BYTES_MAX)
+            .max_buf_size(buffer_bytes)
             .max_header_size(HEAD_BYTES_MAX)
             .auto_date_header(false)
             .serve_connection(stream, service)

@@ -298,8 +298,8 @@ impl From<object::Error> for Failure {
                 with_text(Code::ServiceUnavailable)
             }
             E::Full { .. } => with_text(Code::StorageFull),
-            E::Unknown { .. } => Failure::new(
-                Code::ServiceUnavailable,
+            E::Unknown { is_full, .. } => Failure::new(
+                if *is_full { Code::StorageFull } else { Code::ServiceUnavailable },
                 format!("{} It may or may not have happened.", sentence(&error.to_string())),
             ),
             E::Body(source) => source.clone().into(),
@@ -441,7 +441,7 @@ mod tests {
             (E::Conflict, 409, "OperationAborted"),
             (E::Full { set }, 507, "XMinioStorageFull"),
             (E::QuotaExceeded { bytes_max: 1 }, 400, "XMinioAdminBucketQuotaExceeded"),
-            (E::Unknown { set }, 503, "ServiceUnavailable"),
+            (E::unknown(set), 503, "ServiceUnavailable"),
             (E::Unreadable { set, short_by: 1 }, 503, "ServiceUnavailable"),
             (E::Lost { set, version: VersionId(1) }, 503, "ServiceUnavailable"),
             (E::Busy, 503, "SlowDown"),

@@ -137,7 +137,7 @@ fn every_family_is_told_once() {
     teller.cluster(&sets, &Cluster { connected_nodes: 2, is_good: true }, &mut text);
     teller.drives(&[NODE_0, NODE_1], &sets, &mut text);
     teller.requests(Some(&counts), &mut text);
-    teller.readings(&process::process(), &mut text);
+    teller.readings(&process::process(1 << 30), &mut text);
     let mut families: Vec<&str> =
         text.out.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
     let count = families.len();

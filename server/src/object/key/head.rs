@@ -303,7 +303,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             | Ended::Passed(..)
             | Ended::OtherMap(_)
             | Ended::NewerMapAt(_)
-            | Ended::NewerEpoch => Error::Unknown { set },
+            | Ended::NewerEpoch => Error::unknown(set),
         }
     }
 }

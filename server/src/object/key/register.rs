@@ -188,6 +188,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         set: SetIndex,
         write: Write,
     ) -> Result<Option<Head>> {
+        self.note_ending(write.before.head());
         let (sender, receiver) = oneshot::channel();
         let store = self.clone();
         self.runtime().spawn(async move {
@@ -203,7 +204,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             // Whoever asked may have gone.
             let _ = sender.send(result);
         });
-        receiver.await.unwrap_or(Err(Error::Unknown { set }))
+        receiver.await.unwrap_or(Err(Error::unknown(set)))
     }
 
     async fn write_to_end(&self, set: SetIndex, write: Write) -> Result<Option<Head>> {
@@ -364,12 +365,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         J: Fn(Option<&Head>) -> Wish,
     {
         // Whatever fails meanwhile: the write may have happened.
-        let unknown = |_| Error::Unknown { set };
+        let unknown = |_| Error::unknown(set);
         let (mut waiter, mut has_waited) = (Waiter::Client, false);
         for _ in 0..MAPS_MAX {
             let epoch = self.epoch(set);
             match self.run(set, waiter, update).await {
                 (Outcome::Ended(ended), _) if update.may_be_accepted() => {
+                    if update.met_full() {
+                        return Err(Error::Unknown { set, is_full: true });
+                    }
                     // Drives that went over to a newer map meanwhile are not lacking.
                     has_waited &= self.epoch(set) == epoch;
                     let opened = match update.met_closed() {
@@ -395,7 +399,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 ended => return Ok(ended),
             }
         }
-        Err(Error::Unknown { set })
+        Err(Error::unknown(set))
     }
 
     pub(in crate::object) fn end_replaced_null_in_background(

@@ -125,7 +125,7 @@ impl<M: Mailbox, R: Runtime> Rebuild<'_, M, R> {
         let short_by = u32::try_from(needed - sound).expect("at most sixteen");
         let error = match unanswered.is_empty() {
             true => Error::Unreadable { set, short_by },
-            false => Error::Unknown { set },
+            false => Error::unknown(set),
         };
         for wanted in self.wanted.iter_mut().filter(|wanted| lacking.contains(wanted.shard)) {
             wanted.failed.get_or_insert_with(|| error.clone());

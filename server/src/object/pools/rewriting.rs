@@ -64,7 +64,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if before.live().is_none() {
             return Ok(());
         }
-        let listed = self.payloads_listed(home, object).await?;
+        let listed = self.payloads_listed(home, object, &|_| true).await?;
         // Of an object that is lost nobody can say what it lists.
         let is_lost = listed.is_none() && self.decide_head(home, object).await?.is_some();
         let listed = listed.unwrap_or_default();

@@ -507,7 +507,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return Ok(false);
         }
         // A version that is lost needs nothing any more, whether as head or in its archive.
-        let (listed, _) = self.payloads_archived(set, object).await?;
+        let (listed, _) =
+            self.payloads_archived(set, object, &|payload| *payload == orphan.payload).await?;
         Ok(listed.contains(&orphan.payload))
     }
 

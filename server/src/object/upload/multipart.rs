@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use super::shown::{Part, Shown};
-use super::{State, Upload, UploadPlace, id_text, new_id};
+use super::{State, Upload, UploadPlace, family, id_text, new_id};
 use crate::object::api::{
     Checksum, Claims, Condition, NewUpload, PartName, Source, StorageClass, UploadInfo, Versioning,
     Written,
@@ -98,7 +98,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let operation = OperationId(store.runtime().random_u128());
         let part_number = u16::try_from(number).expect("checked above");
         let layout = store.layout(names.place, upload.class, size, part_number, &before)?;
-        let staged = match layout {
+        let staged = match layout.map(|layout| family::adopt(&names.upload, layout)) {
             Some(layout) => stage::stage(&store, &part, operation, layout, body).await?,
             None => stage::stage_nothing(&store, body).await?,
         };
@@ -309,7 +309,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
                 None => {
                     self.give_up_completion(names, &upload).await?;
-                    return Err(Error::Unknown { set });
+                    return Err(Error::unknown(set));
                 }
             }
         };
@@ -495,7 +495,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let seen = self.read_key(names.place.set, &names.object).await?;
         let class = StorageClass::Standard;
         let layout = self.layout(names.place, class, bytes.len() as u64, 0, &seen)?;
-        let layout = layout.expect("a manifest is not empty");
+        let layout = family::adopt(&names.upload, layout.expect("a manifest is not empty"));
         assert!(!layout.is_co_staged(), "a manifest is long enough");
         let mut body = stage::Whole::new(bytes);
         let staged = stage::stage(self, &names.upload, operation, layout, &mut body).await?;

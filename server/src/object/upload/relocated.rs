@@ -1,7 +1,8 @@
 //! Payloads of parts that a manifest lists. Nothing on a drive says which object they belong to but the
 //! name of the part's key under which they were staged; so when the object goes, nothing frees them
 //! there. Each node walks through those on its own drives, page by page, and has those released that the
-//! object's versions, its head and its archives, do not list any more.
+//! object's versions, its head and its archives, do not list any more. Who ends an object does not wait
+//! for that walk ([`super::family`]). Neither has more than a page in memory.
 //!
 //! A part's payload becomes relocated only after the object that it is part of was decided, and no other
 //! object ever lists it: once a certain read of the head does not, none will.
@@ -9,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::record::{Kind, Record};
-use basalt_engine::request::{Reply, Request};
+use basalt_engine::request::{Orphan, Reply, Request};
 use basalt_engine::seam::Runtime;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, PayloadId, SetIndex};
@@ -25,12 +26,18 @@ use crate::object::version::{archived_in, archives_of};
 
 /// Payloads that one page asks of a drive.
 const PAGE_PAYLOADS: u32 = 1024;
+/// Payloads of an object that are released at the same time.
+const RELEASES_IN_FLIGHT: usize = 64;
 
 /// What a page of the walk came to.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Released {
     /// Shards that were freed.
     pub shards: usize,
+    /// Objects that were looked at.
+    pub objects: usize,
+    /// Something could not be looked at, or is still kept for a reader.
+    pub is_put_off: bool,
     /// Where the next page begins; `None` at the end.
     pub next: Option<PayloadId>,
 }
@@ -47,46 +54,69 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         drives: DriveSet,
         after: Option<PayloadId>,
     ) -> Result<Released> {
-        let (objects, next) = self.relocated_page(set, drives, after).await;
-        let releasing = objects
-            .into_iter()
-            .map(|(object, payloads)| self.release_parts_of(set, object, payloads));
-        let mut releasing = stream::iter(releasing).buffer_unordered(IN_FLIGHT);
-        let mut released = Released { shards: 0, next };
-        while let Some(shards) = releasing.next().await {
-            released.shards += shards;
-        }
-        Ok(released)
+        Ok(self.release_up_to(set, drives, after, PayloadId(u128::MAX)).await)
     }
 
-    /// Frees those of an object's relocated payloads that its versions do not list any more. Answers how many
-    /// shards that were.
-    async fn release_parts_of(&self, set: SetIndex, object: Key, payloads: Holders) -> usize {
-        match self.payloads_listed(set, &object).await {
-            Ok(Some(listed)) => {
-                let vain = payloads.into_iter().filter(|(payload, _)| !listed.contains(payload));
-                self.release(set, vain.collect()).await
-            }
-            Ok(None) => 0,
-            Err(error) => {
-                tracing::debug!(set = set.0, ?object, %error, "parts not looked through yet");
-                0
-            }
-        }
-    }
-
-    /// A page of these drives' relocated payloads by the object whose parts they were, and where the next
-    /// page begins.
-    async fn relocated_page(
+    /// As [`Self::release_relocated`]; those behind `last` are left alone.
+    pub(super) async fn release_up_to(
         &self,
         set: SetIndex,
         drives: DriveSet,
         after: Option<PayloadId>,
-    ) -> (BTreeMap<Key, Holders>, Option<PayloadId>) {
+        last: PayloadId,
+    ) -> Released {
         let request = || Request::Relocated { after, limit: PAGE_PAYLOADS };
+        let (page, next) = self.payload_page(set, drives, request).await;
+        let mut objects: BTreeMap<Key, Holders> = BTreeMap::new();
+        for (drive, entry) in page.into_iter().filter(|(_, entry)| entry.payload <= last) {
+            let Some(object) = object_of(&entry.key) else { continue };
+            objects.entry(object).or_default().entry(entry.payload).or_default().push(drive);
+        }
+        let mut released = Released { objects: objects.len(), next, ..Released::default() };
+        let releasing = objects
+            .into_iter()
+            .map(|(object, payloads)| self.release_parts_of(set, object, payloads));
+        let mut releasing = stream::iter(releasing).buffer_unordered(IN_FLIGHT);
+        while let Some((shards, is_all)) = releasing.next().await {
+            released.shards += shards;
+            released.is_put_off |= !is_all;
+        }
+        released
+    }
+
+    /// Frees those of an object's relocated payloads that its versions do not list any more. Answers how many
+    /// shards that were, and whether that is all.
+    async fn release_parts_of(
+        &self,
+        set: SetIndex,
+        object: Key,
+        payloads: Holders,
+    ) -> (usize, bool) {
+        let listed =
+            self.payloads_listed(set, &object, &|payload| payloads.contains_key(payload)).await;
+        match listed {
+            Ok(Some(listed)) => {
+                let vain = payloads.into_iter().filter(|(payload, _)| !listed.contains(payload));
+                self.release(set, vain.collect()).await
+            }
+            Ok(None) => (0, true),
+            Err(error) => {
+                tracing::debug!(set = set.0, ?object, %error, "parts not looked through yet");
+                (0, false)
+            }
+        }
+    }
+
+    /// A page of the payloads that these drives tell of, as far as all of them got, and where the next page begins.
+    pub(crate) async fn payload_page(
+        &self,
+        set: SetIndex,
+        drives: DriveSet,
+        request: impl Fn() -> Request,
+    ) -> (Vec<(DriveIndex, Orphan)>, Option<PayloadId>) {
         let requests = drives.iter().map(|drive| (drive, request())).collect();
         let mut replies = self.mailbox().send(set, requests);
-        let mut objects: BTreeMap<Key, Holders> = BTreeMap::new();
+        let mut page = Vec::new();
         let mut next: Option<PayloadId> = None;
         while let Some((drive, reply)) = replies.next().await {
             // A drive that does not answer is asked again on the next walk.
@@ -94,17 +124,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             if let Some(last) = entries.last().filter(|_| more) {
                 next = Some(next.map_or(last.payload, |next| next.min(last.payload)));
             }
-            for entry in entries {
-                let Some(object) = object_of(&entry.key) else { continue };
-                let holders = objects.entry(object).or_default();
-                holders.entry(entry.payload).or_default().push(drive);
-            }
+            page.extend(entries.into_iter().map(|entry| (drive, entry)));
         }
-        if let Some(next) = next {
-            objects.values_mut().for_each(|holders| holders.retain(|payload, _| *payload <= next));
-            objects.retain(|_, holders| !holders.is_empty());
-        }
-        (objects, next)
+        page.retain(|(_, entry)| next.is_none_or(|next| entry.payload <= next));
+        (page, next)
     }
 
     /// The key whose record lists `payload` in its manifest, where that was staged under the key `staged`:
@@ -133,12 +156,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(payloads.iter().any(|layout| layout.payload == payload))
     }
 
-    /// The payloads that the key's versions list; `None` where that cannot be said: one that is lost
+    /// The `wanted` payloads that the key's versions list; `None` where that cannot be said: one that is lost
     /// keeps what it had, and a key without any has none that could have listed them.
     pub(in crate::object) async fn payloads_listed(
         &self,
         set: SetIndex,
         object: &Key,
+        wanted: &dyn Fn(&PayloadId) -> bool,
     ) -> Result<Option<BTreeSet<PayloadId>>> {
         let Some((_, record)) = self.decide_head(set, object).await? else { return Ok(None) };
         if record.kind() == Kind::Lost {
@@ -146,9 +170,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         let listed = self.payloads_of(object, &record).await?;
         let mut listed: BTreeSet<PayloadId> =
-            listed.into_iter().map(|layout| layout.payload).collect();
+            listed.into_iter().map(|layout| layout.payload).filter(wanted).collect();
         if record.lineage().is_some() {
-            let (archived, is_all) = self.payloads_archived(set, object).await?;
+            let (archived, is_all) = self.payloads_archived(set, object, wanted).await?;
             if !is_all {
                 return Ok(None);
             }
@@ -157,18 +181,22 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(Some(listed))
     }
 
-    /// Has the drives free shards. Answers how many they freed.
-    async fn release(&self, set: SetIndex, payloads: Holders) -> usize {
-        let mut by_drive: Vec<(DriveIndex, Request)> = Vec::new();
-        for (payload, drives) in payloads {
-            by_drive.extend(drives.into_iter().map(|drive| (drive, Request::Release { payload })));
-        }
-        let mut replies = self.mailbox().send(set, by_drive);
-        let mut freed = 0;
-        while let Some((_, reply)) = replies.next().await {
-            freed += usize::from(matches!(reply, Reply::Done));
-        }
-        freed
+    /// Has the drives free shards. Answers how many they freed, and whether that is all.
+    async fn release(&self, set: SetIndex, payloads: Holders) -> (usize, bool) {
+        let asked: usize = payloads.values().map(Vec::len).sum();
+        // What is sent to another node at once has one request for each drive.
+        let releasing = payloads.into_iter().map(|(payload, drives)| async move {
+            let release = |drive| (drive, Request::Release { payload });
+            let mut replies = self.mailbox().send(set, drives.into_iter().map(release).collect());
+            let mut freed = 0;
+            while let Some((_, reply)) = replies.next().await {
+                freed += usize::from(matches!(reply, Reply::Done));
+            }
+            freed
+        });
+        let releasing = stream::iter(releasing).buffer_unordered(RELEASES_IN_FLIGHT);
+        let freed = releasing.fold(0, async |all, freed| all + freed).await;
+        (freed, freed == asked)
     }
 }
 

@@ -225,12 +225,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(null.map(|_| Which::Null))
     }
 
-    /// The payloads that the archives of `key` list, and whether that is all: one that is lost may have
+    /// The `wanted` payloads that the archives of `key` list, and whether that is all: one that is lost may have
     /// listed what nobody can tell any more. For who has read the key's head before.
     pub(in crate::object) async fn payloads_archived(
         &self,
         set: SetIndex,
         key: &Key,
+        wanted: &dyn Fn(&PayloadId) -> bool,
     ) -> Result<(BTreeSet<PayloadId>, bool)> {
         self.take_over_all(set, &archives_of(key)).await?;
         let (mut listed, mut is_all) = (BTreeSet::new(), true);
@@ -239,7 +240,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         while let Some((archive, record)) = archives.next_here(self).await? {
             is_all &= record.kind() != Kind::Lost;
             let payloads = self.payloads_of(&archive, &record).await?;
-            listed.extend(payloads.into_iter().map(|layout| layout.payload));
+            listed.extend(payloads.into_iter().map(|layout| layout.payload).filter(wanted));
         }
         Ok((listed, is_all))
     }
@@ -345,6 +346,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             true => Wish::Write,
             false => Wish::Nothing,
         };
+        self.note_ending(read.head());
         self.write_after(set, archive, self.tombstone(), read.found().clone(), wish).await
     }
 
@@ -367,6 +369,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             }
             _ => Wish::Nothing,
         };
+        self.note_ending(read.head());
         self.write_after(set, &archive, self.tombstone(), read.found().clone(), wish).await
     }
 

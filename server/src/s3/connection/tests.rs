@@ -63,7 +63,7 @@ async fn connection(
         tally: Rc::default(),
         lacks_room: Box::new(move || lacks_room.get()),
     };
-    serve(pipe, &runtime, seen, service, stop).await;
+    serve(pipe, &runtime, seen, 1 << 20, service, stop).await;
 }
 
 struct Setting {

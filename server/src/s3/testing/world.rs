@@ -92,7 +92,15 @@ impl World {
     /// As an operator sets it up who changes these settings.
     pub(crate) fn set_up(seed: u64, are_public: bool, change: impl FnOnce(&mut Settings)) -> Self {
         let now_ms = i64::try_from(NOW_MS).expect("in range");
-        let TestStore { simulation, runtime, mailbox, store } = TestStore::new(seed, now_ms);
+        Self::over(TestStore::new(seed, now_ms), are_public, change)
+    }
+
+    pub(crate) fn over(
+        store: TestStore,
+        are_public: bool,
+        change: impl FnOnce(&mut Settings),
+    ) -> Self {
+        let TestStore { simulation, runtime, mailbox, store } = store;
         let mut settings = Settings {
             credentials: Credentials::new(ACCESS, SECRET),
             basis: Arc::new(Basis::new(vec![usize::from(DRIVES)], Environment::of(&[]))),
@@ -221,7 +229,7 @@ impl World {
         let (server, stream) = (self.server.clone(), pipe.clone());
         let peer = self.peer.get();
         self.runtime.spawn(async move {
-            server.serve_connection(stream, peer, std::future::pending()).await;
+            server.serve_connection(stream, peer, 1 << 20, std::future::pending()).await;
         });
         pipe
     }

@@ -1,0 +1,90 @@
+//! What keeps a running node to its budget of memory ([`crate::memory`]) where clients decide how much is asked for:
+//! the buffers of a core's connections share an allowance, and the log says when the process has more than it was given.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::Clock;
+
+use super::process;
+
+/// Of a connection. Measured: smaller buffers cost reads, larger ones page faults and waiting neighbours. The least
+/// one holds the longest head.
+const BUFFER_BYTES_MAX: u64 = 1 << 20;
+const BUFFER_BYTES_MIN: u64 = 32 << 10;
+/// A new connection gets this part of what is left.
+const PART_OF_REST: u64 = 16;
+/// While a buffer is filled, the one before may still be in use, and the allocator rounds both up.
+const TAKEN_PER_BYTE: u64 = 3;
+
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
+/// What the buffers of a core's connections may still have beyond the least. A clone is the same allowance.
+#[derive(Clone)]
+pub(super) struct Allowance(Rc<Cell<u64>>);
+
+/// One connection's part of it, given back when dropped.
+pub(super) struct Grant {
+    from: Allowance,
+    bytes: u64,
+}
+
+impl Allowance {
+    pub(super) fn of(memory_bytes: u64) -> Self {
+        Self(Rc::new(Cell::new(memory_bytes / TAKEN_PER_BYTE)))
+    }
+
+    pub(super) fn grant(&self) -> Grant {
+        let buffer = (BUFFER_BYTES_MIN + self.0.get() / PART_OF_REST).min(BUFFER_BYTES_MAX);
+        let bytes = (1 << buffer.ilog2()) - BUFFER_BYTES_MIN;
+        self.0.set(self.0.get() - bytes);
+        Grant { from: self.clone(), bytes }
+    }
+}
+
+impl Grant {
+    pub(super) fn buffer_bytes(&self) -> usize {
+        (BUFFER_BYTES_MIN + self.bytes) as usize
+    }
+}
+
+impl Drop for Grant {
+    fn drop(&mut self) {
+        self.from.0.set(self.from.0.get() + self.bytes);
+    }
+}
+
+/// Runs for as long as the core does.
+pub(super) async fn watch(clock: impl Clock, budget_bytes: u64) {
+    loop {
+        clock.sleep(LOOK_INTERVAL).await;
+        let Some(resident_bytes) = process::resident_bytes() else { continue };
+        if resident_bytes.saturating_sub(budget_bytes) > budget_bytes / 10 {
+            tracing::warn!(
+                resident_mib = resident_bytes >> 20,
+                budget_mib = budget_bytes >> 20,
+                "the node takes more memory than it was given: raise BASALT_MEMORY, or let clients \
+                 ask for less at a time"
+            );
+            clock.sleep(WARNING_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffers_shrink_with_what_is_left_and_grow_again() {
+        let allowance = Allowance::of(96 << 20);
+        let grants: Vec<Grant> = (0..4096).map(|_| allowance.grant()).collect();
+        assert_eq!((grants[15].buffer_bytes(), grants[4095].buffer_bytes()), (1 << 20, 32 << 10));
+        let all: usize = grants.iter().map(Grant::buffer_bytes).sum();
+        assert!(all <= (32 << 20) + 4096 * (32 << 10), "{all}");
+        drop(grants);
+        assert_eq!(allowance.grant().buffer_bytes(), 1 << 20);
+    }
+}
