@@ -25,6 +25,7 @@ use super::payload::admission::Admission;
 use super::payload::hashing::Hashing;
 use super::payload::layout::Spread;
 use super::repair::lost::Missed;
+use super::upload::family::Ending;
 
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 /// Of the room for payload on its way to drives, this part again is for bodies whose size is not known.
@@ -87,6 +88,7 @@ struct Core<M, R> {
     unfinished: RefCell<Unfinished>,
     confirmed: RefCell<Confirmed>,
     quotas: quota::Known,
+    ending: RefCell<Ending>,
     hashing: Hashing,
     writing: Admission,
     reading: Admission,
@@ -150,6 +152,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             unfinished: RefCell::default(),
             confirmed: RefCell::new(Confirmed::new(sets)),
             quotas: quota::Known::default(),
+            ending: RefCell::default(),
             hashing: Hashing::default(),
             writing: Admission::new(deployment.admitted_bytes_max),
             reading: Admission::new(deployment.admitted_bytes_max),
@@ -174,6 +177,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
     pub(super) fn quotas(&self) -> &quota::Known {
         &self.core.quotas
+    }
+    pub(super) fn ending(&self) -> &RefCell<Ending> {
+        &self.core.ending
     }
     /// Room for payload on its way to drives.
     pub(super) fn writing(&self) -> &Admission {

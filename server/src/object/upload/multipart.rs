@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use super::shown::{Part, Shown};
-use super::{State, Upload, UploadPlace, binding, bound_to, id_text, new_id};
+use super::{State, Upload, UploadPlace, binding, bound_to, family, id_text, new_id};
 use crate::object::api::{
     Algorithm, Checksum, Claims, Condition, NewUpload, PartName, Source, StorageClass, UploadInfo,
     Versioning, Written,
@@ -101,9 +101,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let before = store.read_key(names.place.set, &part).await?;
         let operation = OperationId(store.runtime().random_u128());
         let part_number = u16::try_from(number).expect("checked above");
-        let layout =
-            store.layout(operation, names.place, upload.class, size, part_number, &before)?;
-        let staged = match layout {
+        let layout = store.layout(operation, names.place, upload.class, size, part_number, &before)?;
+        let staged = match layout.map(|layout| family::adopt(&names.upload, layout)) {
             Some(layout) => stage::stage(&store, &part, operation, layout, body).await?,
             None => stage::stage_nothing(&store, body).await?,
         };
@@ -316,7 +315,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
                 Winner::Forgotten => {
                     self.give_up_completion(names, &upload).await?;
-                    return Err(Error::Unknown { set });
+                    return Err(Error::unknown(set));
                 }
             }
         };
@@ -502,7 +501,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let seen = self.read_key(names.place.set, &names.object).await?;
         let class = StorageClass::Standard;
         let layout = self.layout(operation, names.place, class, bytes.len() as u64, 0, &seen)?;
-        let layout = layout.expect("a manifest is not empty");
+        let layout = family::adopt(&names.upload, layout.expect("a manifest is not empty"));
         assert!(!layout.is_co_staged(), "a manifest is long enough");
         let mut body = stage::Whole::new(bytes);
         let staged = stage::stage(self, &names.upload, operation, layout, &mut body).await?;
