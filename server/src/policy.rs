@@ -124,7 +124,10 @@ impl Statement {
             return false;
         }
         let is_among = |patterns: &[pattern::Pattern]| {
-            patterns.iter().any(|one| one.matches(path, question.facts)) != self.not_resources
+            let has = |path: &str| patterns.iter().any(|one| one.matches(path, question.facts));
+            let may_end_in_slash =
+                self.buckets_end_in_slash && matches!(question.resource, Resource::Bucket(_));
+            (has(path) || (may_end_in_slash && has(&format!("{path}/")))) != self.not_resources
         };
         let is_there = match (question.action.scope(), question.resource) {
             (Scope::Administration | Scope::Tokens, _) => true,
@@ -155,5 +158,7 @@ pub fn decide<'a>(
 
 #[cfg(test)]
 mod fuzz;
+#[cfg(test)]
+mod readings;
 #[cfg(test)]
 mod tests;

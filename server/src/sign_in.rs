@@ -145,6 +145,10 @@ impl Guest {
                 facts.set(Key::Named(Name::LdapGroups), Fact::Texts(groups.clone()));
             }
         }
+        let named = [Name::TokenGroups, Name::LdapGroups].map(Key::Named);
+        if let Some(groups) = named.iter().find_map(|key| facts.get(key)).cloned() {
+            facts.set(Key::Named(Name::Groups), groups);
+        }
         facts
     }
 }

@@ -268,6 +268,21 @@ impl fmt::Display for Action {
     }
 }
 
+impl Action {
+    /// What S3 calls the same where it is about versions. MinIO asks for this one in its place.
+    pub(super) fn of_versions(self) -> Option<Self> {
+        Some(match self {
+            Self::DeleteObject => Self::DeleteObjectVersion,
+            Self::DeleteObjectTagging => Self::DeleteObjectVersionTagging,
+            Self::GetObject => Self::GetObjectVersion,
+            Self::GetObjectTagging => Self::GetObjectVersionTagging,
+            Self::ListBucket => Self::ListBucketVersions,
+            Self::PutObjectTagging => Self::PutObjectVersionTagging,
+            _ => return None,
+        })
+    }
+}
+
 /// Those that a policy can speak of.
 pub(super) fn all(home: Home<'_>) -> impl Iterator<Item = Action> {
     let is_possible = move |action: &Action| home.is_identity() || action.scope().is_of_s3();

@@ -13,7 +13,7 @@ pub const BUILTIN: [(&str, &str); 5] = [
     ),
     (
         "readonly",
-        r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["s3:GetBucketLocation","s3:GetObject","s3:GetObjectVersion"],"Resource":["arn:aws:s3:::*"]}]}"#,
+        r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["s3:GetBucketLocation","s3:GetObject"],"Resource":["arn:aws:s3:::*"]}]}"#,
     ),
     (
         "readwrite",

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::action::{self, Action, Scope};
 use super::condition::Condition;
 use super::json::Json;
-use super::key::Facts;
+use super::key::{Facts, Key, Kind};
 use super::pattern::{Pattern, Syntax};
 use super::principal::Principals;
 
@@ -29,7 +29,8 @@ pub enum Home<'a> {
     /// This bucket's: it names principals, and resources in the bucket.
     Bucket(&'a str),
     /// An identity's (a user's, a group's, an access key's): it names no principals, and may speak of
-    /// administration.
+    /// administration. Such policies were written for MinIO, and are read as there, where they allow and where they
+    /// deny: an action covers versions, `bucket/*` the bucket, and a plain operator a key of several values.
     User,
     /// As [`Self::User`], of a user whom a file declares. These policies are older than administration: what speaks
     /// of all actions there speaks of S3's, and administration has to be named.
@@ -50,6 +51,8 @@ pub(super) struct Statement {
     pub(super) actions: BTreeSet<Action>,
     /// Of S3.
     pub(super) resources: Vec<Pattern>,
+    /// A bucket is among them also where its name with a slash behind it is.
+    pub(super) buckets_end_in_slash: bool,
     pub(super) master_keys: Vec<Pattern>,
     /// Everything but these.
     pub(super) not_resources: bool,
@@ -143,7 +146,12 @@ impl Statement {
             either(members, "Action", "NotAction")?.ok_or("it lacks its Action")?;
         let patterns = texts(listed, "Action")?;
         let named = patterns.iter().map(|pattern| action::named(pattern, home));
-        let named = named.collect::<Result<Vec<_>, _>>()?;
+        let mut named = named.collect::<Result<Vec<_>, _>>()?;
+        if home == Home::User {
+            for actions in &mut named {
+                actions.extend(actions.clone().into_iter().filter_map(Action::of_versions));
+            }
+        }
         let needs_resource = |action: &Action| not_actions || action.scope().is_of_s3();
         let (listed, not_resources) = match either(members, "Resource", "NotResource")? {
             Some((listed, negated)) => (texts(listed, "Resource")?, negated),
@@ -192,10 +200,18 @@ impl Statement {
         };
         let conditions = match get(members, "Condition") {
             None => Vec::new(),
-            Some(value) => conditions(value, variables)?,
+            Some(value) => conditions(value, home, variables)?,
         };
-        let statement =
-            Self { effect, principals, actions, resources, master_keys, not_resources, conditions };
+        let statement = Self {
+            effect,
+            principals,
+            actions,
+            resources,
+            buckets_end_in_slash: home == Home::User,
+            master_keys,
+            not_resources,
+            conditions,
+        };
         Ok((name, statement))
     }
 }
@@ -269,7 +285,7 @@ fn check_each(named: &[BTreeSet<Action>], applies: impl Fn(&Action) -> bool) -> 
     }
 }
 
-fn conditions(value: &Json, variables: bool) -> Result<Vec<Condition>, String> {
+fn conditions(value: &Json, home: Home<'_>, variables: bool) -> Result<Vec<Condition>, String> {
     let Json::Object(operators) = value else {
         return Err("its Condition must be an object".to_owned());
     };
@@ -282,10 +298,21 @@ fn conditions(value: &Json, variables: bool) -> Result<Vec<Condition>, String> {
             return Err(format!("the operator {operator} has no keys"));
         }
         for (key, values) in keys {
-            conditions.push(Condition::parse(operator, key, values, variables)?);
+            let operator = format!("{}{operator}", unsaid_set(operator, key, home));
+            conditions.push(Condition::parse(&operator, key, values, variables)?);
         }
     }
     Ok(conditions)
+}
+
+/// How the several values of a key count where the operator does not say it: one has to fit, or, negated, none may.
+fn unsaid_set(operator: &str, key: &str, home: Home<'_>) -> &'static str {
+    let has_several = Key::parse(key).is_some_and(|key| key.kind() == Kind::Texts);
+    match operator.strip_prefix("String").filter(|_| has_several && home == Home::User) {
+        None => "",
+        Some(rest) if rest.starts_with("Not") => "ForAllValues:",
+        Some(_) => "ForAnyValue:",
+    }
 }
 
 /// A text, or a list of one or more.

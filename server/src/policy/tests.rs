@@ -330,8 +330,8 @@ fn identities_are_allowed_administration_beside_s3() {
         (r#""Action": "kms:*""#, &[KeysCreateKey], &[CreateUser, GetObject]),
         (
             r#""Action": ["s3:*", "admin:ServerInfo"], "Resource": ["arn:aws:s3:::bucket/*"]"#,
-            &[GetObject, ServerInfo],
-            &[CreateUser, ListBucket],
+            &[GetObject, ListBucket, ServerInfo],
+            &[CreateUser],
         ),
         (
             r#""Action": ["admin:CreateUser"], "Resource": ["arn:aws:s3:::*"]"#,

@@ -237,11 +237,23 @@ impl Asker {
     fn may_list(&self, bucket: &str, key: &str) -> bool {
         let mut facts = self.facts.clone();
         facts.set_text(Name::Prefix, key);
+        self.may_list_with(bucket, &facts)
+    }
+
+    /// Whether it may list the topmost folders, as policies for home folders allow it.
+    fn may_list_top(&self, bucket: &str) -> bool {
+        let mut facts = self.facts.clone();
+        facts.set_text(Name::Prefix, "");
+        facts.set_text(Name::Delimiter, "/");
+        self.may_list_with(bucket, &facts)
+    }
+
+    fn may_list_with(&self, bucket: &str, facts: &Facts) -> bool {
         let question = Question {
             caller: &self.caller,
             action: Action::ListBucket,
             resource: Resource::Bucket(bucket),
-            facts: &facts,
+            facts,
         };
         self.decide(&question, Some(bucket))
     }
@@ -363,6 +375,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         let may = |need: &Need| asker.judge(need, None).is_ok();
         let reads = may(&Need::of_bucket(Action::ListBucket, bucket))
+            || asker.may_list_top(bucket)
             || may(&Need::of_bucket(Action::GetBucketLocation, bucket));
         let writes = may(&Need::of_object(Action::PutObject, bucket, b""));
         asker.policies.clear();

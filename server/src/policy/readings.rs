@@ -1,0 +1,97 @@
+//! Tests of where MinIO and S3 read the same words differently: policies of identities go by the one, those of buckets
+//! and of a file's users by the other.
+
+use serde_json::{Value, json};
+
+use super::Verdict::{Allowed, Denied, Silent};
+use super::*;
+
+const OBJECT: Resource<'_> = Resource::Object("bucket", "key");
+const BUCKET: Resource<'_> = Resource::Bucket("bucket");
+
+fn policy(statement: &Value, home: Home<'_>) -> Result<Policy, String> {
+    let mut statement = statement.clone();
+    if !home.is_identity() {
+        statement["Principal"] = "*".into();
+    }
+    let document = json!({"Version": "2012-10-17", "Statement": statement});
+    Policy::parse(document.to_string().as_bytes(), home)
+}
+
+/// In the policy of an identity, of a file's user, and of a bucket.
+fn verdicts(statement: &Value, action: Action, resource: Resource<'_>) -> [Verdict; 3] {
+    let (caller, facts) = (&Caller::User("alice".to_owned()), &Facts::default());
+    [Home::User, Home::Declared, Home::Bucket("bucket")].map(|home| {
+        let policy = policy(statement, home).expect("understood");
+        decide([&policy], &Question { caller, action, resource, facts })
+    })
+}
+
+#[test]
+fn what_an_identity_is_allowed_or_denied_covers_versions() {
+    for (name, asked, resource) in [
+        ("s3:GetObject", Action::GetObjectVersion, OBJECT),
+        ("s3:DeleteObject", Action::DeleteObjectVersion, OBJECT),
+        ("s3:GetObjectTagging", Action::GetObjectVersionTagging, OBJECT),
+        ("s3:PutObjectTagging", Action::PutObjectVersionTagging, OBJECT),
+        ("s3:DeleteObjectTagging", Action::DeleteObjectVersionTagging, OBJECT),
+        ("s3:ListBucket", Action::ListBucketVersions, BUCKET),
+    ] {
+        for (effect, element, expected) in [
+            ("Allow", "Action", [Allowed, Silent, Silent]),
+            ("Deny", "Action", [Denied, Silent, Silent]),
+            ("Allow", "NotAction", [Silent, Allowed, Allowed]),
+            ("Deny", "NotAction", [Silent, Denied, Denied]),
+        ] {
+            let statement = json!({"Effect": effect, element: name, "Resource": "*"});
+            assert_eq!(verdicts(&statement, asked, resource), expected, "{statement}");
+        }
+    }
+    let kept = json!({"Effect": "Deny", "Action": "s3:DeleteObjectVersion", "Resource": "*"});
+    assert_eq!(verdicts(&kept, Action::DeleteObjectVersion, OBJECT), [Denied; 3]);
+    assert_eq!(verdicts(&kept, Action::DeleteObject, OBJECT), [Silent; 3]);
+}
+
+#[test]
+fn all_that_is_in_a_bucket_covers_the_bucket_for_an_identity() {
+    let on = |effect: &str, path: &str| json!({"Effect": effect, "Action": "s3:*", "Resource": format!("arn:aws:s3:::{path}")});
+    let listing = |statement: Value, bucket| verdicts(&statement, Action::ListBucket, bucket);
+    assert_eq!(listing(on("Allow", "bucket/*"), BUCKET), [Allowed, Silent, Silent]);
+    assert_eq!(listing(on("Deny", "bucket/*"), BUCKET), [Denied, Silent, Silent]);
+    assert_eq!(listing(on("Allow", "bucket/a*"), BUCKET), [Silent; 3]);
+    assert_eq!(listing(on("Allow", "bucket/${jwt:name}*"), BUCKET), [Silent; 3]);
+    assert_eq!(listing(on("Allow", "bucket/*"), Resource::Bucket("buckets")), [Silent; 3]);
+    assert_eq!(verdicts(&on("Allow", "bucket/key/*"), Action::GetObject, OBJECT), [Silent; 3]);
+}
+
+#[test]
+fn a_plain_operator_asks_for_one_of_several_values() {
+    for (operator, expected) in
+        [("StringEquals", [Allowed, Silent]), ("StringNotEquals", [Silent, Allowed])]
+    {
+        let condition = json!({operator: {"jwt:groups": "staff"}});
+        let statement =
+            json!({"Effect": "Allow", "Action": "s3:*", "Resource": "*", "Condition": condition});
+        assert!(policy(&statement, Home::Bucket("bucket")).is_err());
+        let policy = policy(&statement, Home::User).expect("understood");
+        let found = [["all", "staff"], ["all", "guests"]].map(|groups| {
+            let (caller, mut facts) = (&Caller::Anonymous, Facts::default());
+            facts.set(
+                Key::Named(Name::TokenGroups),
+                Fact::Texts(groups.map(str::to_owned).to_vec()),
+            );
+            decide(
+                [&policy],
+                &Question { caller, action: Action::GetObject, resource: OBJECT, facts: &facts },
+            )
+        });
+        assert_eq!(found, expected, "{operator}");
+    }
+}
+
+#[test]
+fn keys_of_object_lock_are_understood_and_absent() {
+    let condition = json!({"StringNotEquals": {"s3:object-lock-mode": "COMPLIANCE"}});
+    let statement = json!({"Effect": "Deny", "Action": "s3:PutObject", "Resource": "*", "Condition": condition});
+    assert_eq!(verdicts(&statement, Action::PutObject, OBJECT), [Denied; 3]);
+}
