@@ -7,6 +7,7 @@
 
 pub mod adjustable;
 mod catalog;
+mod form;
 mod stored;
 mod text;
 
@@ -19,11 +20,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use adjustable::{Adjustable, Basis};
-pub use catalog::{Section, Setting, Subsystem, is_variable, subsystem, subsystems};
+pub use catalog::{COMMENT, Section, Setting, Subsystem, is_variable, subsystem, subsystems};
 pub use stored::Stored;
 
 use crate::environment::Environment;
-use crate::identity::{self, Identities, Keys};
+use crate::identity::{self, Identities, Keys, Secret};
 use crate::object::{self, Store};
 
 const CURRENT: &str = "settings/current";
@@ -42,6 +43,12 @@ pub struct Past {
     pub at_ms: u64,
     /// As it was asked for, without secrets.
     pub text: String,
+    /// The same with its secrets, where it had any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sealed: Option<String>,
+    /// It was an import, which names every setting.
+    #[serde(default)]
+    is_export: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -123,13 +130,13 @@ impl<M: Mailbox, R: Runtime> Settings<M, R> {
     /// Sets what lines of `subsystem key=value …` say.
     pub async fn set(&self, text: &str) -> Result<()> {
         self.change(|stored| stored.with(text)).await?;
-        self.remember(text).await
+        self.remember(text, false).await
     }
 
     /// Puts the lines in the place of all that was set.
     pub async fn replace(&self, text: &str) -> Result<()> {
         self.change(|_| Stored::default().with_exported(text)).await?;
-        self.remember(text).await
+        self.remember(text, true).await
     }
 
     /// Has a subsystem, or some keys of it, be as usual: `subsystem key …`.
@@ -147,7 +154,16 @@ impl<M: Mailbox, R: Runtime> Settings<M, R> {
     /// Sets once more what was set then.
     pub async fn restore(&self, id: &str) -> Result<()> {
         let past = self.past(id).await?;
-        self.change(|stored| stored.with(&past.text)).await?;
+        let text = match &past.sealed {
+            None => Secret::new(past.text.as_str()),
+            Some(sealed) => {
+                let opened = self.identities.keys().await?.open(&name_of(&past), sealed);
+                let lost = "the key that sealed the secrets of this change is gone: set them anew";
+                opened.ok_or_else(|| Error::Refused(lost.to_owned()))?
+            }
+        };
+        let with = if past.is_export { Stored::with_exported } else { Stored::with };
+        self.change(|stored| with(stored, text.reveal())).await?;
         self.forget(id).await
     }
 
@@ -162,11 +178,15 @@ impl<M: Mailbox, R: Runtime> Settings<M, R> {
         found.ok_or(Error::NoSuchPast)
     }
 
-    async fn remember(&self, text: &str) -> Result<()> {
+    async fn remember(&self, whole: &str, is_export: bool) -> Result<()> {
         let runtime = self.store.runtime();
         let (id, at_ms) = (format!("{:032x}", runtime.random_u128()), runtime.wall().0);
-        let text = text::without_secrets(text).map_err(Error::Refused)?;
-        let past = Past { id, at_ms, text };
+        let text = text::without_secrets(whole).map_err(Error::Refused)?;
+        let mut past = Past { id, at_ms, text, sealed: None, is_export };
+        if text::lines(whole).ne(text::lines(&past.text)) {
+            let keys = self.identities.keys().await?;
+            past.sealed = Some(keys.seal(&name_of(&past), &Secret::new(whole)));
+        }
         let before = self.store.value_to_change(&name_of(&past)).await?;
         let value = serde_json::to_vec(&past).expect("texts and a number");
         Ok(self.store.change_value(before, Some(value.into())).await?)
@@ -210,6 +230,28 @@ pub async fn kept<M: Mailbox, R: Runtime>(store: &Store<M, R>) -> Result<Stored>
 
 /// Seals secrets anew that an older key has sealed, and says how many those were.
 pub async fn seal_anew<M: Mailbox, R: Runtime>(store: &Store<M, R>, keys: &Keys) -> Result<usize> {
+    let mut count = seal_current_anew(store, keys).await?;
+    for (name, value) in store.values(HISTORY).await? {
+        let Ok(past) = serde_json::from_slice::<Past>(&value) else { continue };
+        let name = format!("{HISTORY}{name}");
+        let older = past.sealed.as_ref().filter(|sealed| !keys.is_of_newest(sealed));
+        let Some(text) = older.and_then(|sealed| keys.open(&name, sealed)) else { continue };
+        let before = store.value_to_change(&name).await?;
+        // What was forgotten meanwhile does not come back.
+        if before.bytes.is_some() {
+            let past = Past { sealed: Some(keys.seal(&name, &text)), ..past };
+            let value = serde_json::to_vec(&past).expect("texts and a number");
+            store.change_value(before, Some(value.into())).await?;
+            count += 1;
+        }
+    }
+    Ok(count)
+}
+
+async fn seal_current_anew<M: Mailbox, R: Runtime>(
+    store: &Store<M, R>,
+    keys: &Keys,
+) -> Result<usize> {
     loop {
         let before = store.value_to_change(CURRENT).await?;
         let mut stored = decode(before.bytes.clone())?;

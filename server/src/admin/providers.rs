@@ -11,7 +11,7 @@ use super::refusal::{Reason, Refusal};
 use super::settings::Error;
 use crate::environment::Environment;
 use crate::policy::Action;
-use crate::settings::{Section, Settings, Stored};
+use crate::settings::{COMMENT, Section, Settings, Stored};
 use crate::sign_in::Providers;
 
 /// What clients call the one that has no name.
@@ -153,7 +153,9 @@ impl<'a> Call<'a> {
         let mut info = Vec::new();
         let providers = self.providers(stored, environment);
         let is_enabled = self.is_enabled(&providers, section.target);
-        for setting in section.subsystem.settings.iter().filter(|setting| !setting.is_secret) {
+        for setting in
+            section.subsystem.settings.iter().chain([&COMMENT]).filter(|setting| !setting.is_secret)
+        {
             let variable = match setting.has_effect() {
                 true => environment.get(&section.variable(setting)),
                 false => None,

@@ -1,5 +1,7 @@
 //! Which settings there are, by MinIO's names, and what each does here.
 
+use super::form::Form::{self, Count, Name, Number, OneOf, Span, Switch, Text};
+
 /// What another than the usual value does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Effect {
@@ -19,6 +21,7 @@ pub struct Setting {
     pub(super) effect: Effect,
     /// It is kept sealed, and told to nobody but in an export.
     pub is_secret: bool,
+    pub(super) form: Form,
     pub description: &'static str,
 }
 
@@ -30,28 +33,31 @@ pub struct Subsystem {
 }
 
 const fn here(key: &'static str, usual: &'static str, description: &'static str) -> Setting {
-    Setting { key, usual, effect: Effect::Here, is_secret: false, description }
+    Setting { key, usual, effect: Effect::Here, is_secret: false, form: Text, description }
 }
 
 const fn secret(key: &'static str, effect: Effect, description: &'static str) -> Setting {
-    Setting { key, usual: "", effect, is_secret: true, description }
+    Setting { key, usual: "", effect, is_secret: true, form: Text, description }
 }
 
 /// Shown to whoever asks, and nothing else.
 const fn told(key: &'static str, usual: &'static str) -> Setting {
     let description = "for consoles; no effect on this server";
-    Setting { key, usual, effect: Effect::Nothing, is_secret: false, description }
+    Setting { key, usual, effect: Effect::Nothing, is_secret: false, form: Text, description }
 }
 
 const fn tunes(key: &'static str, usual: &'static str) -> Setting {
     let description = "no effect: this server regulates it by itself";
-    Setting { key, usual, effect: Effect::Nothing, is_secret: false, description }
+    Setting { key, usual, effect: Effect::Nothing, is_secret: false, form: Text, description }
 }
 
 const fn fixed(key: &'static str, usual: &'static str) -> Setting {
     let description = "no other value is possible here";
-    Setting { key, usual, effect: Effect::Refused, is_secret: false, description }
+    Setting { key, usual, effect: Effect::Refused, is_secret: false, form: Text, description }
 }
+
+/// Every subsystem has it; it is shown where it was set.
+pub const COMMENT: Setting = told("comment", "");
 
 /// Subsystems that can be there several times, as targets with names of their own.
 const WITH_TARGETS: [&str; 3] = ["audit_webhook", "identity_openid", "logger_webhook"];
@@ -77,44 +83,47 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
         name: "site",
         description: "name and region of the deployment",
         settings: &[
-            tunes("name", ""),
-            here("region", "", "region that clients sign for; any by default"),
+            tunes("name", "").of(Name),
+            here("region", "", "region that clients sign for; any by default").of(Name),
         ],
     },
     Subsystem {
         name: "region",
         description: "the older place of the region",
-        settings: &[here("name", "", "region that clients sign for, where site names none")],
+        settings: &[
+            here("name", "", "region that clients sign for, where site names none").of(Name)
+        ],
     },
     Subsystem {
         name: "api",
         description: "what clients may ask, and for how long uploads rest",
         settings: &[
-            tunes("requests_max", "0"),
-            tunes("cluster_deadline", "10s"),
+            tunes("requests_max", "0").of(Count),
+            tunes("cluster_deadline", "10s").of(Span),
             here(
                 "cors_allow_origin",
                 "*",
                 "origins that browsers may ask from, separated by commas",
             ),
-            tunes("remote_transport_deadline", "2h"),
-            tunes("list_quorum", "strict"),
-            tunes("replication_priority", "auto"),
-            tunes("replication_max_workers", "500"),
-            tunes("replication_max_lrg_workers", "10"),
-            tunes("transition_workers", "100"),
+            tunes("remote_transport_deadline", "2h").of(Span),
+            tunes("list_quorum", "strict")
+                .of(OneOf(&["strict", "optimal", "reduced", "disk", "auto"])),
+            tunes("replication_priority", "auto").of(OneOf(&["slow", "fast", "auto"])),
+            tunes("replication_max_workers", "500").of(Count),
+            tunes("replication_max_lrg_workers", "10").of(Count),
+            tunes("transition_workers", "100").of(Count),
             here(
                 "stale_uploads_cleanup_interval",
                 "6h",
                 "how often it is looked for uploads that rest",
             ),
             here("stale_uploads_expiry", "24h", "how long a multipart upload may rest"),
-            tunes("delete_cleanup_interval", "5m"),
-            tunes("disable_odirect", ""),
-            tunes("odirect", "on"),
+            tunes("delete_cleanup_interval", "5m").of(Span),
+            tunes("disable_odirect", "").of(Switch),
+            tunes("odirect", "on").of(Switch),
             fixed("gzip_objects", "off"),
             fixed("root_access", "on"),
-            tunes("sync_events", "off"),
+            tunes("sync_events", "off").of(Switch),
             fixed("object_max_versions", "9223372036854775807"),
         ],
     },
@@ -124,7 +133,7 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
         settings: &[
             here("standard", "", "parity of STANDARD, as EC:4"),
             here("rrs", "", "parity of REDUCED_REDUNDANCY, as EC:2"),
-            tunes("optimize", "availability"),
+            tunes("optimize", "availability").of(OneOf(&["availability", "capacity"])),
             tunes("inline_block", ""),
         ],
     },
@@ -133,28 +142,28 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
         description: "how drives are verified in the background",
         settings: &[
             here("bitrotscan", "on", "on, off, or the months that a pass may take, as 12m"),
-            tunes("max_sleep", "250ms"),
-            tunes("max_io", "100"),
-            tunes("drive_workers", ""),
+            tunes("max_sleep", "250ms").of(Span),
+            tunes("max_io", "100").of(Count),
+            tunes("drive_workers", "").of(Count),
         ],
     },
     Subsystem {
         name: "scanner",
         description: "how much the background does; it gives way to requests by itself",
         settings: &[
-            tunes("speed", "default"),
-            tunes("idle_speed", ""),
-            tunes("alert_excess_versions", "100"),
-            tunes("alert_excess_folders", "65536"),
-            tunes("delay", ""),
-            tunes("max_wait", ""),
-            tunes("cycle", ""),
+            tunes("speed", "default").of(OneOf(&["fastest", "fast", "default", "slow", "slowest"])),
+            tunes("idle_speed", "").of(Switch),
+            tunes("alert_excess_versions", "100").of(Count),
+            tunes("alert_excess_folders", "65536").of(Count),
+            tunes("delay", "").of(Number),
+            tunes("max_wait", "").of(Span),
+            tunes("cycle", "").of(Span),
         ],
     },
     Subsystem {
         name: "drive",
         description: "when a drive is given up",
-        settings: &[tunes("max_timeout", "30s")],
+        settings: &[tunes("max_timeout", "30s").of(Span)],
     },
     Subsystem {
         name: "identity_openid",
@@ -224,30 +233,33 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
     Subsystem {
         name: "callhome",
         description: "MinIO's support, which this server does not call",
-        settings: &[fixed("enable", "off"), tunes("frequency", "24h")],
+        settings: &[fixed("enable", "off"), tunes("frequency", "24h").of(Span)],
     },
     Subsystem {
         name: "batch",
         description: "jobs in the background",
         settings: &[
-            tunes("replication_workers_wait", "0ms"),
-            tunes("keyrotation_workers_wait", "0ms"),
-            tunes("expiration_workers_wait", "0ms"),
+            tunes("replication_workers_wait", "0ms").of(Span),
+            tunes("keyrotation_workers_wait", "0ms").of(Span),
+            tunes("expiration_workers_wait", "0ms").of(Span),
         ],
     },
     Subsystem {
         name: "ilm",
         description: "jobs of lifecycle rules",
-        settings: &[tunes("transition_workers", "100"), tunes("expiration_workers", "100")],
+        settings: &[
+            tunes("transition_workers", "100").of(Count),
+            tunes("expiration_workers", "100").of(Count),
+        ],
     },
     Subsystem {
         name: "browser",
         description: "headers of the console",
         settings: &[
             tunes("csp_policy", ""),
-            tunes("hsts_seconds", "0"),
-            tunes("hsts_include_subdomains", "off"),
-            tunes("hsts_preload", "off"),
+            tunes("hsts_seconds", "0").of(Count),
+            tunes("hsts_include_subdomains", "off").of(Switch),
+            tunes("hsts_preload", "off").of(Switch),
             tunes("referrer_policy", "strict-origin-when-cross-origin"),
         ],
     },
@@ -307,7 +319,7 @@ pub fn is_variable(name: &str) -> bool {
 
 impl Subsystem {
     pub fn setting(&self, key: &str) -> Option<&'static Setting> {
-        self.settings.iter().find(|setting| setting.key == key)
+        self.settings.iter().chain([&COMMENT]).find(|setting| setting.key == key)
     }
 
     pub fn has_targets(&self) -> bool {
@@ -332,6 +344,10 @@ impl Subsystem {
 }
 
 impl Setting {
+    const fn of(self, form: Form) -> Self {
+        Self { form, ..self }
+    }
+
     pub fn has_effect(&self) -> bool {
         self.effect == Effect::Here
     }

@@ -41,6 +41,11 @@ fn a_change_counts_when_it_is_answered() {
         settings.restore(&history[0].id).await.expect("it is there");
         assert_eq!(*seen.borrow(), [1, 2, 1]);
         assert_eq!(settings.restore(&history[0].id).await, Err(Error::NoSuchPast));
+        // An export of MinIO's says the same the second time: drives stay verified.
+        settings.replace("heal bitrotscan=off").await.expect("possible");
+        let history = settings.history().await.expect("read");
+        settings.restore(&history[0].id).await.expect("it is there");
+        assert_eq!(settings.stored().await, Ok(Stored::default()));
     });
 }
 
@@ -77,5 +82,13 @@ fn secrets_go_on_with_new_root_credentials() {
         assert_eq!(password(&new.0.opened().await.expect("read")).as_deref(), Some("word"));
         assert!(old_again.0.opened().await.is_err());
         assert_eq!(password(&old_again.0.stored().await.expect("read")), None);
+        // The history has gone along.
+        new.0.reset("identity_ldap").await.expect("known");
+        let history = new.0.history().await.expect("read");
+        assert_eq!(history[0].text, "identity_ldap");
+        let kept = new.0.store.values(HISTORY).await.expect("read");
+        assert!(!String::from_utf8_lossy(&kept[0].1).contains("=word"));
+        new.0.restore(&history[0].id).await.expect("it is there");
+        assert_eq!(password(&new.0.opened().await.expect("read")).as_deref(), Some("word"));
     });
 }

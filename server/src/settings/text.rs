@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use super::catalog::{Effect, SUBSYSTEMS, Section, Setting, Subsystem};
+use super::catalog::{COMMENT, Effect, SUBSYSTEMS, Section, Setting, Subsystem};
 use super::stored::Stored;
 use crate::environment::Environment;
 
@@ -61,6 +61,9 @@ impl Stored {
         if setting.effect == Effect::Refused && value != setting.usual {
             return Err(format!("{} {key}={value} is not possible here", section.name()));
         }
+        if let Err(wanted) = setting.form.check(&value) {
+            return Err(format!("{} {key}={value} cannot be: write {wanted}", section.name()));
+        }
         self.set(section, setting, value);
         Ok(())
     }
@@ -83,6 +86,9 @@ impl Stored {
                 None => usual,
             };
             let _ = write!(text, " {key}={}", quoted(value));
+        }
+        if let Some(comment) = self.get(&name, COMMENT.key) {
+            let _ = write!(text, " {}={}", COMMENT.key, quoted(comment));
         }
         text.push('\n');
         text
@@ -116,8 +122,7 @@ impl Stored {
     }
 }
 
-/// The same lines without the secrets in them, for the history. Settings that are left out stay as they are when the
-/// lines are set once more.
+/// The same lines without the secrets in them, as the history shows them.
 pub(super) fn without_secrets(text: &str) -> Result<String, String> {
     let mut kept = String::new();
     for line in lines(text) {
@@ -147,7 +152,7 @@ fn quoted(value: &str) -> String {
 }
 
 /// Without comments and blank ones. Files may come from Windows.
-fn lines(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn lines(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
     lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
@@ -217,6 +222,13 @@ mod tests {
             ("api nosuchkey=1", "nosuchkey"),
             ("api root_access=off", "root_access=off"),
             ("api", "nothing"),
+            ("scanner speed=warp", "fastest"),
+            ("site region=eu/west", "region=eu/west"),
+            ("region name='eu west'", "name=eu west"),
+            ("site name=1", "name=1"),
+            ("api requests_max=-1", "number"),
+            ("api odirect=perhaps", "on or off"),
+            ("heal max_sleep=10", "unit"),
         ] {
             let refused = set(text).expect_err(text);
             assert!(refused.contains(named), "{text}: {refused}");
@@ -228,8 +240,9 @@ mod tests {
     #[test]
     fn an_export_says_it_all_and_comes_back() {
         let environment = Environment::of(&[("MINIO_STORAGE_CLASS_RRS", "EC:1")]);
-        let stored =
-            Stored::default().with("storage_class standard=EC:3\r\napi cors_allow_origin='a, b'");
+        let stored = Stored::default().with(
+            "storage_class standard=EC:3\r\napi cors_allow_origin='a, b' comment='for pages'",
+        );
         let stored = stored.expect("understood");
         let text = stored.export(&environment);
         assert!(
