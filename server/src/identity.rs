@@ -10,6 +10,7 @@ mod kept;
 mod keys;
 mod known;
 mod secret;
+mod sessions;
 mod subject;
 mod temporary;
 
@@ -24,6 +25,7 @@ use bytes::Bytes;
 pub use kept::{AccessKey, DirectoryEntry, Group, Kept, NamedPolicy, User};
 pub use keys::{Keys, WrappingKeys};
 pub use secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
+pub use sessions::{Session, Sessions};
 pub use subject::{Rights, Subject};
 pub use temporary::{Holder, Temporary};
 
@@ -128,7 +130,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
     pub async fn list<T: Kept>(&self) -> Result<Vec<(String, T)>> {
         let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
         while let Some((name, bytes)) = values.next(&self.store).await? {
-            let (one, _) = decode(&name, &bytes)?;
+            let (one, _) = decode(&name, &bytes, &self.root)?;
             found.push((name, one));
         }
         Ok(found)
@@ -138,12 +140,14 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
     /// into.
     pub async fn list_with<T: Kept>(&self, texts: &[&str]) -> Result<Vec<(String, T)>> {
         let written = |text: &&str| serde_json::to_vec(text).expect("a text");
-        let texts: Vec<Vec<u8>> = texts.iter().map(written).collect();
+        // What is root's may stand under a name that it had before.
+        let of_root = texts.contains(&self.root()).then_some(&kept::OF_ROOT);
+        let texts: Vec<Vec<u8>> = texts.iter().chain(of_root).map(written).collect();
         let holds = |bytes: &Bytes, text: &Vec<u8>| bytes.windows(text.len()).any(|at| at == text);
         let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
         while let Some((name, bytes)) = values.next(&self.store).await? {
             if texts.iter().any(|text| holds(&bytes, text)) {
-                let (one, _) = decode(&name, &bytes)?;
+                let (one, _) = decode(&name, &bytes, &self.root)?;
                 found.push((name, one));
             }
         }
@@ -193,7 +197,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
     }
 
     async fn open<T: Kept>(&self, name: &str, bytes: &Bytes) -> Result<T> {
-        let (mut value, sealed) = decode::<T>(name, bytes)?;
+        let (mut value, sealed) = decode::<T>(name, bytes, &self.root)?;
         if let Some(sealed) = sealed {
             let what = name_of::<T>(name);
             let secret = self.keys().await?.open(&what, &sealed);
@@ -213,9 +217,11 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
 }
 
 /// With its sealed secret, where it has one.
-fn decode<T: Kept>(name: &str, bytes: &Bytes) -> Result<(T, Option<String>)> {
+fn decode<T: Kept>(name: &str, bytes: &Bytes, root: &str) -> Result<(T, Option<String>)> {
     let unclear = |reason| Error::Unclear { what: name_of::<T>(name), reason };
-    kept::decode(bytes).map_err(unclear)
+    let (mut value, sealed) = kept::decode::<T>(bytes).map_err(unclear)?;
+    value.name_root(root);
+    Ok((value, sealed))
 }
 
 /// The name of the value that holds it.

@@ -261,7 +261,7 @@ impl<M: Mailbox, R: Runtime> Context<'_, M, R> {
             Call::ListAccessKeysOfUsers => access_keys::told::of_users(self).await?,
             Call::ListAccessKeysInDirectory => access_keys::of_directory::list(self).await?,
             Call::ListAccessKeysOfOneInDirectory => access_keys::of_directory::of_one(self).await?,
-            Call::TemporaryKeyInfo => return Err(access_keys::temporary::not_kept().into()),
+            Call::TemporaryKeyInfo => access_keys::told::temporary_key(self).await?,
             Call::RevokeTemporaryKeys => access_keys::temporary::revoke(self).await.map(done)?,
             Call::Export => return archive::export::write(self).await,
             Call::Import => archive::import::read(self, body).await.map(drop).map(done)?,

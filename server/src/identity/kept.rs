@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::secret::Secret;
 use crate::sign_in::Guest;
 
+/// The member that stands in root's access keys and in no others.
+pub(super) const OF_ROOT: &str = "of_root";
+
 /// Something that [`super::Identities`] keeps by name.
 pub trait Kept: Serialize + DeserializeOwned + 'static {
     /// Where the names of its values begin.
@@ -16,6 +19,8 @@ pub trait Kept: Serialize + DeserializeOwned + 'static {
         None
     }
     fn set_secret(&mut self, _secret: Secret) {}
+    /// Told what root is called now, whenever it is read.
+    fn name_root(&mut self, _root: &str) {}
 }
 
 /// Somebody with an access key and a secret, by the access key.
@@ -54,6 +59,9 @@ pub struct NamedPolicy {
 pub struct AccessKey {
     /// Whose it is: a user's access key, or root's.
     pub parent: String,
+    /// It is root's, whatever that is called by now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub of_root: bool,
     #[serde(skip)]
     pub secret: Secret,
     pub enabled: bool,
@@ -101,6 +109,11 @@ impl Kept for NamedPolicy {
 
 impl Kept for AccessKey {
     const FOLDER: &'static str = "access-key/";
+    fn name_root(&mut self, root: &str) {
+        if self.of_root {
+            root.clone_into(&mut self.parent);
+        }
+    }
     fn secret(&self) -> Option<&Secret> {
         Some(&self.secret)
     }

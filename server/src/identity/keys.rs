@@ -121,6 +121,14 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         self.wrapping.name.as_deref()
     }
 
+    /// Changes with the root credentials, and tells nothing of them.
+    pub(super) fn mark_of_root(&self, keys: &Keys) -> String {
+        // The one that is derived from them stands first, or behind the master key.
+        let derived = self.wrapping.keys.get(usize::from(self.wrapping.name.is_some()));
+        let text = format!("root {} {derived:?}", self.root());
+        BASE64.encode(&keys.sign(keys.newest(), &text).expect("the newest is there")[..12])
+    }
+
     /// The keys of this deployment, made where it has none yet.
     pub async fn keys(&self) -> Result<Rc<Keys>> {
         // A secret that is sealed with a key that others have forgotten is lost.

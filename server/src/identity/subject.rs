@@ -72,13 +72,26 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             let owner = Owner { name: access_key.to_owned(), rights, guest: None };
             return Ok(Some(owner.by(user.secret, None, None)));
         }
-        let Some(AccessKey { parent, secret, enabled: true, policy, expires_ms, guest, .. }) =
-            further
+        let Some(AccessKey {
+            parent,
+            of_root,
+            secret,
+            enabled: true,
+            policy,
+            expires_ms,
+            guest,
+            ..
+        }) = further
         else {
             return Ok(None);
         };
         let owner = match guest {
             Some(guest) => self.guest(&guest).await?,
+            None if of_root => Some(self.root_as_owner()),
+            // Where root has taken the name of a user, that one's keys do not become root's.
+            None if self.is_root(&parent) => {
+                self.read::<User>(&parent).await?.is_none().then(|| self.root_as_owner())
+            }
             None => self.parent(&parent, u64::MAX).await?,
         };
         let Some(owner) = owner else { return Ok(None) };
@@ -89,10 +102,14 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         Ok(Some(owner.by(secret, bounds, expires_ms)))
     }
 
-    /// The user of that name, or root, for a key that was made then.
+    pub(super) fn root_as_owner(&self) -> Owner {
+        Owner { name: self.root().to_owned(), rights: Rights::All, guest: None }
+    }
+
+    /// The user of that name, for a key that was made then. Never root.
     pub(super) async fn parent(&self, name: &str, made_ms: u64) -> Result<Option<Owner>> {
         let rights = if self.is_root(name) {
-            Rights::All
+            return Ok(None);
         } else if let Some(subject) = self.declared.get(name) {
             subject.rights.clone()
         } else {

@@ -1,6 +1,7 @@
-//! Credentials that end by themselves. Nothing is kept of them: the session token says whose they are and until
+//! Credentials that end by themselves. Nothing has to be kept of them: the session token says whose they are and until
 //! when, and is signed with the deployment's own key; the secret follows from that key and the access key. They end
-//! with their user, or when its tokens are revoked; those of a guest end with its provider.
+//! with their user, or when its tokens are revoked; those of a guest end with its provider, root's with its
+//! credentials, and all when the key is renewed.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,10 +16,10 @@ use flate2::write::DeflateEncoder;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::subject::parse;
+use super::subject::{Owner, parse};
 use super::{
-    ACCESS_KEY_CHARACTERS, Error, Identities, Result, SECRET_CHARACTERS, Secret, Subject, User,
-    random_text,
+    ACCESS_KEY_CHARACTERS, Error, Identities, Result, SECRET_CHARACTERS, Secret, Session, Subject,
+    User, random_text,
 };
 use crate::sign_in::Guest;
 
@@ -47,6 +48,9 @@ struct Claims {
     /// Who the parent is, where a provider knows it and not the store: [`pack`]ed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     guest: Option<String>,
+    /// Where the parent is root: the mark of its credentials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    root: Option<String>,
 }
 
 /// Whom temporary credentials are made for.
@@ -73,6 +77,18 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             Holder::User(name) => (name.to_owned(), None),
             Holder::Guest(guest) => (guest.name.clone(), Some(pack(guest))),
         };
+        let root = (guest.is_none() && self.is_root(&parent)).then(|| self.mark_of_root(&keys));
+        if guest.is_none() {
+            let session = Session {
+                access_key: access_key.clone(),
+                expires_ms: exp * 1000,
+                policy: policy.map(str::to_owned),
+                made_ms: now_ms,
+                key: keys.newest(),
+                root: root.clone(),
+            };
+            self.note_session(&parent, session).await;
+        }
         let claims = Claims {
             access_key: access_key.clone(),
             parent,
@@ -80,6 +96,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             iat_ms: now_ms,
             policy: policy.map(|policy| BASE64.encode(policy)),
             guest,
+            root,
         };
         let header = json!({"alg": "HS512", "typ": "JWT", "kid": keys.newest()}).to_string();
         let claims = serde_json::to_string(&claims).expect("texts and numbers");
@@ -101,13 +118,13 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         }
         let keys = self.keys().await?;
         let Some((key, claims)) = verified(&keys, token) else { return Ok(None) };
-        if claims.access_key != access_key {
+        if claims.access_key != access_key || key != keys.newest() {
             return Ok(None);
         }
         let Some(secret) = secret(&keys, key, access_key) else { return Ok(None) };
         let owner = match &claims.guest {
             Some(guest) => self.guest(&unpack(guest)?).await?,
-            None => self.parent(&claims.parent, claims.iat_ms).await?,
+            None => self.holder(&claims.parent, claims.root.as_deref(), claims.iat_ms).await?,
         };
         let Some(owner) = owner else { return Ok(None) };
         let bounds = match &claims.policy {
@@ -123,6 +140,18 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             }
         };
         Ok(Some(owner.by(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
+    }
+
+    /// The user, or root by its mark, if what was made for it then is still good.
+    pub(super) async fn holder(
+        &self,
+        name: &str,
+        root: Option<&str>,
+        made_ms: u64,
+    ) -> Result<Option<Owner>> {
+        let Some(mark) = root else { return self.parent(name, made_ms).await };
+        let keys = self.keys().await?;
+        Ok((mark == self.mark_of_root(&keys)).then(|| self.root_as_owner()))
     }
 
     /// Ends what was made for a user so far.

@@ -361,3 +361,82 @@ fn those_that_name_something_are_found_among_many() {
         assert!(opened.iter().all(|(_, user)| user.secret.reveal() == "word"));
     });
 }
+
+/// Under a master key, which stays.
+fn with_root(world: &TestStore, name: &str, derived: u8) -> Core {
+    let wrapping = WrappingKeys::new(KEY, vec![[derived; 32]]).named("master");
+    Identities { root: name.into(), ..with(world, wrapping) }
+}
+
+async fn session(core: &Core, holder: &str) -> Temporary {
+    core.make_temporary(Holder::User(holder), Duration::from_secs(900), None).await.expect("made")
+}
+
+async fn is_good(core: &Core, made: &Temporary) -> bool {
+    core.temporary(&made.access_key, &made.token).await.expect("the drives answer").is_some()
+}
+
+#[test]
+fn root_takes_its_keys_to_a_new_name_and_nobody_elses() {
+    let world = TestStore::new(1, NOW_MS);
+    let (old, new) = (with_root(&world, "root", 1), with_root(&world, "alice", 2));
+    world.simulation.block_on(&world.runtime, async move {
+        let key = |parent: &str, of_root| {
+            Some(AccessKey {
+                parent: parent.to_owned(),
+                of_root,
+                enabled: true,
+                ..AccessKey::default()
+            })
+        };
+        set(&old, "alice", Some(user("alice-secret"))).await;
+        set(&old, "roots", key("root", true)).await;
+        set(&old, "hers", key("alice", false)).await;
+        let sessions = [session(&old, "root").await, session(&old, "alice").await];
+        set(&new, "root", Some(user("of-the-former-name"))).await;
+        assert_eq!(found(&new, "roots").await, Some(("alice".to_owned(), None)));
+        let listed = new.list_with::<AccessKey>(&["alice"]).await.expect("read");
+        assert!(listed.iter().any(|(name, key)| name == "roots" && key.parent == "alice"));
+        assert_eq!(found(&new, "hers").await, None);
+        for made in &sessions {
+            assert!(is_good(&old, made).await && !is_good(&new, made).await);
+        }
+    });
+}
+
+#[test]
+fn who_knew_former_credentials_keeps_no_session() {
+    let world = TestStore::new(1, NOW_MS);
+    let (old, new) = (with_root(&world, "root", 1), with_root(&world, "root", 2));
+    let renewing = with(&world, WrappingKeys::new([8; 32], vec![KEY]));
+    world.simulation.block_on(&world.runtime, async move {
+        set(&old, "alice", Some(user("alice-secret"))).await;
+        let (roots, hers) = (session(&old, "root").await, session(&old, "alice").await);
+        assert!(!is_good(&new, &roots).await && is_good(&new, &hers).await);
+        renewing.renew_keys().await.expect("it knows both");
+        assert!(!is_good(&renewing, &hers).await, "the former key signs for nobody");
+    });
+}
+
+#[test]
+fn the_newest_sessions_are_noted_and_all_are_good() {
+    let world = TestStore::new(1, NOW_MS);
+    let (core, off) = (core(&world), Rc::clone(&world.mailbox.off));
+    world.simulation.block_on(&world.runtime, async move {
+        let first = session(&core, "root").await;
+        for _ in 0..sessions::NOTED_MAX {
+            session(&core, "root").await;
+        }
+        let noted = core.sessions(|_, _| true).await.expect("read");
+        assert_eq!(noted.len(), sessions::NOTED_MAX);
+        assert!(noted.iter().all(|(_, one)| one.access_key != first.access_key));
+        assert!(is_good(&core, &first).await);
+        core.store.runtime().sleep(Duration::from_secs(900)).await;
+        assert_eq!(core.sessions(|_, _| true).await, Ok(Vec::new()));
+        off.borrow_mut().extend([DriveIndex(0), DriveIndex(1)]);
+        assert!(
+            is_good(&core, &session(&core, "root").await).await,
+            "though nothing can be written"
+        );
+    });
+}

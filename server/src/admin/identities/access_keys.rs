@@ -1,5 +1,5 @@
 //! Further access keys of a user or of root, which MinIO calls service accounts. [`told`] says what there is,
-//! [`of_directory`] is about those of people whom a directory knows, [`temporary`] ends those that are not kept.
+//! [`of_directory`] is about those of people whom a directory knows, [`temporary`] about those that end by themselves.
 //!
 //! Everybody may make, see and remove its own, unless a policy denies it. No key can do more than whoever it is
 //! of, and none gets more than whoever made it: only root makes keys of root, and a key that a policy binds makes
@@ -209,6 +209,7 @@ async fn make<M: Mailbox, R: Runtime>(
     }
     let key = AccessKey {
         parent: parent.to_owned(),
+        of_root: is_roots,
         secret: Secret::new(secret.as_str()),
         enabled: true,
         policy,

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Context, Result, parse, status, status_text};
 use crate::admin::refusal::{Reason, Refusal};
-use crate::identity::{AccessKey, Secret, User};
+use crate::identity::{AccessKey, Secret, Sessions, User};
 use crate::policy::is_user_name;
 use crate::s3::iso;
 
@@ -94,6 +94,7 @@ pub(super) async fn remove<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) 
         return Err(missing);
     }
     remove_keys(context, name).await?;
+    context.change::<Sessions>(name, |_| Ok(None)).await?;
     context.change::<User>(name, |_| Ok(None)).await?;
     remove_keys(context, name).await?;
     context.publish().await

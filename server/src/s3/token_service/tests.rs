@@ -1,5 +1,8 @@
 //! Temporary credentials over HTTP.
 
+use serde_json::json;
+
+use crate::s3::testing::administrator::{self, ROOT, put_sealed};
 use crate::s3::testing::world::{Response, World, refused, world};
 use crate::s3::testing::{ALICE, CAROL, NOW_MS, TestRequest};
 
@@ -81,4 +84,24 @@ fn who_may_not_ask_gets_none() {
     assert_eq!(answer.status, 400, "{answer:?}");
     let request = TestRequest::new("GET", "/", "UNSIGNED-PAYLOAD").by(ALICE).for_tokens().sign();
     assert_eq!(world.send(&request, b"").status, 400);
+}
+
+#[test]
+fn administrators_see_them_until_they_end() {
+    let (world, ann) = (world(), ("ann", "secret-of-ann"));
+    let user = json!({"secretKey": ann.1, "status": "enabled"});
+    put_sealed(&world, ROOT, ("PUT", "add-user?accessKey=ann"), &user).is_done();
+    let made = ask(&world, ann, "");
+    let name = made.element("AccessKeyId");
+    let told = |signer, path: &str| administrator::ask(&world, signer, "GET", path);
+    let list = "list-access-keys-bulk?listType=sts-only&users=ann";
+    assert_eq!(told(ROOT, list).document["ann"]["stsKeys"][0]["accessKey"], name);
+    for call in ["temporary-account-info", "info-access-key"] {
+        let path = format!("{call}?accessKey={name}");
+        assert_eq!(told(ROOT, &path).document["parentUser"], "ann");
+        told(ALICE, &path).is(403, "AccessDenied");
+    }
+    administrator::ask(&world, ROOT, "POST", "revoke-tokens/builtin?user=ann&fullRevoke=true")
+        .is_done();
+    assert_eq!(told(ROOT, list).document, json!({}));
 }

@@ -1,4 +1,4 @@
-//! Temporary access keys prove themselves and are kept nowhere: they can be ended, not told about.
+//! Temporary access keys as administrators have them: which there are, and their end.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -6,12 +6,29 @@ use basalt_net::mailbox::Mailbox;
 use super::users::no_such_user;
 use crate::admin::identities::{Context, Error, Result};
 use crate::admin::refusal::{Reason, Refusal};
-use crate::identity::Unchanged;
+use crate::identity::{AccessKey, Session, Unchanged};
 use crate::policy::Action;
 
-pub(in crate::admin::identities) fn not_kept() -> Refusal {
-    let what = "temporary access keys are kept nowhere, so nothing can be told of them";
-    Refusal::because(Reason::NoSuchAccessKey, what)
+/// Those that are `wanted`, by name, in the form in which other keys are told.
+pub(super) async fn keys<M: Mailbox, R: Runtime>(
+    context: &Context<'_, M, R>,
+    wanted: impl Fn(&str, &Session) -> bool,
+) -> Result<Vec<(String, AccessKey)>> {
+    let as_key = |(parent, session): (String, Session)| {
+        let (policy, expires_ms) = (session.policy, Some(session.expires_ms));
+        (
+            session.access_key,
+            AccessKey { parent, enabled: true, policy, expires_ms, ..AccessKey::default() },
+        )
+    };
+    Ok(context.identities.sessions(wanted).await?.into_iter().map(as_key).collect())
+}
+
+pub(super) async fn find<M: Mailbox, R: Runtime>(
+    context: &Context<'_, M, R>,
+    name: &str,
+) -> Result<Option<AccessKey>> {
+    Ok(keys(context, |_, one| one.access_key == name).await?.pop().map(|(_, key)| key))
 }
 
 /// Ends all of a user's at once. They are of one kind here.

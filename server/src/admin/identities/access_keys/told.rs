@@ -6,7 +6,7 @@ use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use serde_json::{Value, json};
 
-use super::{no_such_key, users};
+use super::{no_such_key, temporary, users};
 use crate::admin::identities::policies::{self, indented, read};
 use crate::admin::identities::{Context, Result, groups};
 use crate::admin::refusal::{Reason, Refusal};
@@ -35,7 +35,11 @@ pub(in crate::admin::identities) async fn access_key<M: Mailbox, R: Runtime>(
         "" => asking.access_key,
         name => name,
     };
-    let Some(key) = context.identities.read::<AccessKey>(name).await? else {
+    let (key, kind) = match context.identities.read::<AccessKey>(name).await? {
+        Some(key) => (Some(key), "Service Account"),
+        None => (temporary::find(context, name).await?, "STS"),
+    };
+    let Some(key) = key else {
         // Whoever may not see keys learns of none.
         asking.check(&[Action::ListServiceAccounts])?;
         let what = "Specified access key does not exist";
@@ -44,9 +48,17 @@ pub(in crate::admin::identities) async fn access_key<M: Mailbox, R: Runtime>(
     asking.check_about(&key.parent, Action::ListServiceAccounts)?;
     let mut told = whole(context, &key).await?;
     told["accessKey"] = name.into();
-    told["userType"] = "Service Account".into();
+    told["userType"] = kind.into();
     told["userProvider"] = "builtin".into();
     Ok(told.to_string())
+}
+
+/// `mc admin user sts info`.
+pub(in crate::admin::identities) async fn temporary_key<M: Mailbox, R: Runtime>(
+    context: &Context<'_, M, R>,
+) -> Result<String> {
+    let key = temporary::find(context, context.parameters.one("accessKey")).await?;
+    Ok(whole(context, &key.ok_or(Reason::NoSuchAccessKey)?).await?.to_string())
 }
 
 pub(in crate::admin::identities) async fn list<M: Mailbox, R: Runtime>(
@@ -114,17 +126,16 @@ pub(super) async fn keys_of<M: Mailbox, R: Runtime>(
     context: &Context<'_, M, R>,
     users: BTreeSet<String>,
 ) -> Result<String> {
-    let (with_keys, with_empty) = match context.parameters.one("listType") {
-        "users-only" => (false, true),
-        "all" => (true, true),
-        "svcacc-only" => (true, false),
-        // Temporary ones are not kept anywhere: they prove themselves.
-        "sts-only" => (false, false),
+    let (with_keys, with_temporary, with_empty) = match context.parameters.one("listType") {
+        "users-only" => (false, false, true),
+        "all" => (true, true, true),
+        "svcacc-only" => (true, false, false),
+        "sts-only" => (false, true, false),
         _ => return Err(Refusal::because(Reason::InvalidRequest, "invalid list type").into()),
     };
     let identities = context.identities;
-    let mut told: BTreeMap<String, Vec<Value>> =
-        users.into_iter().map(|user| (user, Vec::new())).collect();
+    let mut told: BTreeMap<String, [Vec<Value>; 2]> =
+        users.into_iter().map(|user| (user, Default::default())).collect();
     if with_keys {
         let names: Vec<&str> = told.keys().map(String::as_str).collect();
         let keys = match &names[..] {
@@ -132,15 +143,22 @@ pub(super) async fn keys_of<M: Mailbox, R: Runtime>(
             _ => identities.list().await?,
         };
         for (name, key) in keys {
-            if let Some(keys) = told.get_mut(&key.parent) {
+            if let Some([keys, _]) = told.get_mut(&key.parent) {
                 keys.push(short(&name, &key));
             }
         }
     }
-    let answer = told.into_iter().filter(|(_, keys)| with_empty || !keys.is_empty());
+    if with_temporary {
+        for (name, key) in temporary::keys(context, |user, _| told.contains_key(user)).await? {
+            let [_, keys] = told.get_mut(&key.parent).expect("it was asked for");
+            keys.push(short(&name, &key));
+        }
+    }
+    let answer = told.into_iter().filter(|(_, keys)| with_empty || !keys.iter().all(Vec::is_empty));
     let answer = answer.map(|(user, keys)| {
-        let keys = if keys.is_empty() { Value::Null } else { keys.into() };
-        (user, json!({ "serviceAccounts": keys, "stsKeys": null }))
+        let [keys, temporary] =
+            keys.map(|keys| if keys.is_empty() { Value::Null } else { keys.into() });
+        (user, json!({ "serviceAccounts": keys, "stsKeys": temporary }))
     });
     Ok(Value::Object(answer.collect()).to_string())
 }

@@ -48,6 +48,10 @@ pub(in crate::admin::identities) async fn write<M: Mailbox, R: Runtime>(
         if key.guest.is_some() || (is_roots && (!asking.is_root || asking.is_bound)) {
             continue;
         }
+        // Those of a user whose name root has taken would come back as root's.
+        if is_roots && !key.of_root && documents.users.contains_key(&key.parent) {
+            continue;
+        }
         let entry = KeyEntry {
             parent: key.parent,
             access_key: access_key.clone(),

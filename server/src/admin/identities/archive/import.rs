@@ -225,6 +225,7 @@ async fn put_key<M: Mailbox, R: Runtime>(
     }
     let key = AccessKey {
         parent: entry.parent.clone(),
+        of_root: is_roots,
         secret: Secret::new(entry.secret_key.as_str()),
         enabled: status(&entry.status)?,
         policy: entry.session_policy.clone().map_or(Ok(None), policy)?,
