@@ -9,13 +9,14 @@ pub mod archive;
 pub mod asking;
 pub mod buckets;
 pub mod call;
+pub mod census;
 mod drives;
 mod healing;
 pub mod identities;
 mod info;
 pub mod master_keys;
 pub mod onlooking;
-mod pools;
+pub mod pools;
 pub mod providers;
 pub mod quota;
 pub mod refusal;
@@ -30,7 +31,7 @@ pub mod walk;
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::DeploymentId;
 use basalt_net::mailbox::Mailbox;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join};
 use serde_json::json;
 
 use crate::node::Ending;
@@ -40,6 +41,7 @@ use crate::node::overview::Overview;
 use crate::object::{self, Store};
 use crate::policy::Action;
 
+use census::Census;
 use onlooking::Sight;
 pub use unset::Unset;
 
@@ -86,18 +88,18 @@ pub enum Question {
 }
 
 impl Question {
-    /// What whoever asks must be allowed.
-    pub fn action(&self) -> Action {
+    /// Whoever asks must be allowed one of these.
+    pub fn actions(&self) -> &'static [Action] {
         match self {
-            Self::Info => Action::ServerInfo,
-            Self::StorageInfo => Action::StorageInfo,
-            Self::DataUsageInfo => Action::DataUsageInfo,
-            Self::Healing | Self::Walk(_) => Action::Heal,
-            Self::Pools => Action::Decommission,
-            Self::Scanning { .. } => Action::ServerInfo,
-            Self::Service { restarts: true, .. } => Action::ServiceRestart,
-            Self::Service { restarts: false, .. } => Action::ServiceStop,
-            Self::Freeze { .. } => Action::ServiceFreeze,
+            Self::Info => &[Action::ServerInfo],
+            Self::StorageInfo => &[Action::StorageInfo],
+            Self::DataUsageInfo => &[Action::DataUsageInfo],
+            Self::Healing | Self::Walk(_) => &[Action::Heal],
+            Self::Pools => &[Action::ServerInfo, Action::Decommission],
+            Self::Scanning { .. } => &[Action::ServerInfo],
+            Self::Service { restarts: true, .. } => &[Action::ServiceRestart],
+            Self::Service { restarts: false, .. } => &[Action::ServiceStop],
+            Self::Freeze { .. } => &[Action::ServiceFreeze],
         }
     }
 }
@@ -112,6 +114,8 @@ pub enum Asked<'a> {
     ToLookOn(Sight),
     /// What the background is at, as often as the query says.
     OfScanning,
+    /// About one pool: the query says which.
+    OfPool,
     /// That something is done to the nodes: the query says what.
     OfService,
     /// That versions are looked at: path, query and body say which, and how.
@@ -152,6 +156,7 @@ impl<'a> Asked<'a> {
             ("POST", "background-heal/status") => Self::Known(Question::Healing),
             ("POST", operation) if operation.starts_with("heal/") => Self::OfWalk,
             ("GET", "pools/list") => Self::Known(Question::Pools),
+            ("GET", "pools/status") => Self::OfPool,
             ("GET", "datausageinfo") => Self::Known(Question::DataUsageInfo),
             ("GET", "accountinfo") => Self::OfAccount,
             ("GET", "metrics") => Self::OfScanning,
@@ -181,6 +186,7 @@ pub(crate) struct Admin<M: Mailbox, R: Runtime> {
     region: Option<String>,
     ending: Ending,
     frost: Frost,
+    census: Census,
 }
 
 impl<M: Mailbox, R: Runtime> Admin<M, R> {
@@ -192,7 +198,7 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
         ending: Ending,
         frost: Frost,
     ) -> Self {
-        Self { store, overview, deployment, region, ending, frost }
+        Self { store, overview, deployment, region, ending, frost, census: Census::default() }
     }
 
     pub(crate) async fn answer(self, question: Question) -> object::Result<String> {
@@ -201,11 +207,11 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
             Question::Info => {
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
                 // The rest is worth knowing when too few drives answer to say what there is.
-                let used = self.store.used_buckets().await;
+                let (used, region) = join(self.store.used_buckets(), self.region()).await;
                 let about = info::About {
                     nodes: &nodes,
                     deployment: self.deployment,
-                    region: self.region.as_deref(),
+                    region: region.as_deref(),
                     used: used.as_deref().map_err(ToString::to_string),
                 };
                 Ok(self.overview.look(|sets| info::message(places, sets, &about)).to_string())
@@ -214,9 +220,8 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
                 Ok(self.overview.look(|sets| storage::message(places, sets)).to_string())
             }
             Question::DataUsageInfo => {
-                let used = self.store.used_buckets().await?;
-                let now = self.store.runtime().wall();
-                Ok(self.overview.look(|sets| usage::message(sets, &used, now)).to_string())
+                let known = self.census.take(&self.store).await;
+                Ok(self.overview.look(|sets| usage::message(sets, &known)).to_string())
             }
             Question::Healing => {
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
@@ -244,6 +249,15 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
 }
 
 impl<M: Mailbox, R: Runtime> Admin<M, R> {
+    /// That of the environment, or else the one that is set.
+    async fn region(&self) -> Option<String> {
+        if self.region.is_some() {
+            return self.region.clone();
+        }
+        let stored = crate::settings::kept(&self.store).await.ok()?;
+        stored.get("site", "region").or(stored.get("region", "name")).map(str::to_owned)
+    }
+
     /// Has the nodes end behind this answer, and says which.
     fn end(&self, restarts: bool, is_dry: bool) -> serde_json::Value {
         let places = &self.overview.places;

@@ -124,7 +124,7 @@ pub struct Settings {
 
 /// How metrics are told.
 pub struct Metrics {
-    /// To anybody; otherwise to a bearer of root's token.
+    /// To anybody; otherwise to the bearer of a token of somebody who may.
     pub are_public: bool,
     /// Gathers one page, as Prometheus reads it.
     pub page: Box<dyn Fn(MetricsPage) -> LocalBoxFuture<'static, String>>,
@@ -174,6 +174,7 @@ struct Inner<M: Mailbox, R: Runtime> {
     onlookers: Rc<Onlookers>,
     audits: Rc<Webhooks<R>>,
     frost: frost::Frost,
+    census: admin::census::Census,
     unpacking: tarball::Unpacking,
 }
 
@@ -223,6 +224,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             audits: Rc::new(audits),
             errands: node.errands,
             frost: frost::Frost::default(),
+            census: admin::census::Census::default(),
             unpacking: tarball::Unpacking::default(),
         };
         Self { inner: Rc::new(inner) }

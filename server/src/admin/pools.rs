@@ -4,6 +4,8 @@ use basalt_engine::request::DriveStatus;
 use basalt_engine::seam::WallMs;
 use serde_json::{Value, json};
 
+use super::call::Parameters;
+use super::refusal::{Reason, Refusal};
 use super::usage::NEVER;
 use crate::node::overview::SetState;
 use crate::node::places::Places;
@@ -39,4 +41,19 @@ pub(super) fn message(places: &Places, sets: &[SetState], now: WallMs) -> Value 
             })
         });
     pools.collect()
+}
+
+/// Of the message about `all` pools, the one that is named: by its argument of the command line, or by its number.
+pub fn named(all: &str, parameters: &Parameters) -> Result<String, Refusal> {
+    let all: Vec<Value> = serde_json::from_str(all).expect("it was written here");
+    let name = parameters.one("pool");
+    let found = match parameters.one("by-id") {
+        "true" => name.parse().ok().and_then(|id: usize| all.get(id)),
+        _ => all.iter().find(|pool| pool["cmdline"] == name),
+    };
+    found.map(Value::to_string).ok_or_else(|| {
+        let there: Vec<&str> = all.iter().filter_map(|pool| pool["cmdline"].as_str()).collect();
+        let what = format!("there is no pool '{name}'; name one of {}", there.join(", "));
+        Refusal::because(Reason::InvalidArgument, what)
+    })
 }

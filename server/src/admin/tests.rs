@@ -137,7 +137,9 @@ fn storage_is_told_by_node_and_pool() {
 
 #[test]
 fn usage_is_told_by_bucket_and_in_all() {
-    let told = usage::message(&sets(), &used(), WallMs(1_369_353_600_001));
+    let counted_at = Some(WallMs(1_369_353_600_001));
+    let told =
+        usage::message(&sets(), &census::Known { used: used(), counted_at, hindrance: None });
     assert_eq!((&told["bucketsCount"], &told["objectsCount"]), (&json!(2), &json!(4)));
     assert_eq!((&told["capacity"], &told["usedCapacity"]), (&json!(6000), &json!(3600)));
     assert_eq!(told["lastUpdate"], "2013-05-24T00:00:00.000Z");
@@ -159,4 +161,31 @@ fn drives_that_are_verified_are_told_of() {
         (&message["hosts"], &message["final"]),
         (&json!(["n0:9000", "n1:9000"]), &json!(true))
     );
+}
+
+#[test]
+fn a_pool_is_named_by_its_argument_or_its_number() {
+    assert_eq!(Asked::of("GET", "/minio/admin/v3/pools/status"), Asked::OfPool);
+    let places = places(2);
+    let all = pools::message(&places, &sets(), WallMs(0));
+    let named = |pool: &str, by_id: &str| {
+        let pairs = [("pool", pool), ("by-id", by_id)]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        pools::named(&all.to_string(), &call::Parameters::new(pairs))
+    };
+    assert_eq!(named(&places.arguments[1], ""), Ok(all[1].to_string()));
+    assert_eq!(named("1", "true"), Ok(all[1].to_string()));
+    for refused in [named("1", ""), named("2", "true"), named("", "")] {
+        assert!(refused.expect_err("there is none").message.contains(&places.arguments[0]));
+    }
+}
+
+#[test]
+fn a_bucket_that_was_made_anew_has_nothing_of_an_earlier_count() {
+    let (counted, _) = used().remove(0);
+    let mut known = census::Known { used: used()[..1].to_vec(), ..census::Known::default() };
+    for (incarnation, bytes) in [(1, 700), (2, 0)] {
+        known.hold_to(vec![Bucket { incarnation: Incarnation(incarnation), ..counted.clone() }]);
+        assert_eq!(usage::message(&sets(), &known)["bucketsSizes"], json!({"full": bytes}));
+    }
 }

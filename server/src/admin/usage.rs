@@ -1,10 +1,10 @@
 //! How much there is: the message of `datausageinfo`, and what other messages say of it.
 
 use basalt_engine::request::DriveStatus;
-use basalt_engine::seam::WallMs;
 use basalt_engine::usage::Usage;
 use serde_json::{Map, Value, json};
 
+use super::census::Known;
 use super::drives;
 use crate::node::overview::SetState;
 use crate::object::Bucket;
@@ -13,7 +13,8 @@ use crate::s3::iso;
 /// What clients take for "never".
 pub(super) const NEVER: &str = "0001-01-01T00:00:00Z";
 
-pub(super) fn message(sets: &[SetState], used: &[(Bucket, Usage)], now: WallMs) -> Value {
+pub(super) fn message(sets: &[SetState], known: &Known) -> Value {
+    let Known { used, counted_at, hindrance } = known;
     let sum = |figure: fn(&DriveStatus) -> u64| -> u64 {
         sets.iter().flat_map(|set| &set.drives).map(|(_, drive)| figure(drive)).sum()
     };
@@ -29,7 +30,8 @@ pub(super) fn message(sets: &[SetState], used: &[(Bucket, Usage)], now: WallMs) 
     });
     let sizes = used.iter().map(|(bucket, usage)| (bucket.name.clone(), usage.bytes.into()));
     json!({
-        "lastUpdate": iso(now.0),
+        "lastUpdate": counted_at.map_or_else(|| NEVER.to_owned(), |at| iso(at.0)),
+        "error": hindrance.as_ref().map(ToString::to_string),
         "objectsCount": all.objects,
         "versionsCount": all.versions + all.markers,
         "deleteMarkersCount": all.markers,

@@ -63,7 +63,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let asking = administrator.asking(&verdict);
         match asked {
             Asked::Known(question) => {
-                asking.check(&[question.action()])?;
+                asking.check(question.actions())?;
                 Ok(answer::json((self.inner.admin)(question).await?))
             }
             Asked::OfUnset(unset) => {
@@ -76,8 +76,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 Ok(self.show(View::parse(sight, &parameters(&target.query))?).await)
             }
             Asked::OfScanning => {
-                asking.check(&[Question::Scanning { is_last: true }.action()])?;
+                asking.check(Question::Scanning { is_last: true }.actions())?;
                 Ok(self.tell_of_scanning(&parameters(&target.query)))
+            }
+            Asked::OfPool => {
+                asking.check(Question::Pools.actions())?;
+                let all = (self.inner.admin)(Question::Pools).await?;
+                Ok(answer::json(admin::pools::named(&all, &parameters(&target.query))?))
             }
             Asked::OfService => {
                 let is_dry = target.query.get("dry-run") == Some("true");
@@ -91,7 +96,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                         return Err(Failure::not_implemented(&what));
                     }
                 };
-                asking.check(&[question.action()])?;
+                asking.check(question.actions())?;
                 Ok(answer::json((self.inner.admin)(question).await?))
             }
             Asked::OfWalk => {

@@ -13,6 +13,7 @@ mod mismatch;
 mod need;
 mod payload;
 mod token;
+mod unsaid;
 mod users;
 mod version_2;
 
@@ -55,9 +56,6 @@ const SKEW_MS_MAX: u64 = 15 * 60 * 1000;
 const EXPIRES_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 
 const ONE_ALGORITHM: &str = "X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\"";
-const UNSAID_MISMATCH: &str = "Without a header x-amz-content-sha256 the signature has to cover the hash of \
-    the body that was sent. curl before version 8 covers that of none with -T: add -H \
-    'x-amz-content-sha256: UNSIGNED-PAYLOAD'.";
 
 /// Fields of a form by which version 2 signs its policy.
 const FORM_FIELDS_2: [&str; 2] = ["awsaccesskeyid", "signature"];
@@ -132,7 +130,7 @@ pub(super) struct Authenticated {
     identity: Identity,
     proof: Proof,
     payload: Payload,
-    /// `x-amz-*` parameters of a presigned URL that stand for headers.
+    /// `x-amz-*` parameters of a presigned URL that stand for headers, and what a signature implies of them.
     pub(super) hoisted: Vec<(String, String)>,
 }
 
@@ -311,27 +309,29 @@ impl Gate {
         now_ms: u64,
         purpose: Purpose,
     ) -> Result<Authenticated, Failure> {
+        match single_header(head.headers, "x-amz-content-sha256")? {
+            Some(content) => self.header_over(content, head, fields, now_ms, purpose),
+            None => self.header_without_hash(head, fields, now_ms, purpose),
+        }
+    }
+
+    /// `content` is what the signature says of the body.
+    fn header_over(
+        &self,
+        content: &str,
+        head: &Head<'_>,
+        fields: &str,
+        now_ms: u64,
+        purpose: Purpose,
+    ) -> Result<Authenticated, Failure> {
         let [credential, header_names, signature] = header_fields(fields)?;
         let timestamp = timestamp(head.headers)?;
         let claim = Claim::new(credential, &timestamp, header_names, signature, Stands::Header)?;
         if now_ms.abs_diff(claim.signed_at_ms) > SKEW_MS_MAX {
             return Err(skewed(&timestamp, now_ms));
         }
-        let stated = single_header(head.headers, "x-amz-content-sha256")?;
-        let content = stated.or(head.body_sha256).ok_or_else(|| {
-            let text = "The request lacks the header x-amz-content-sha256, which only those without a \
-                        long body can do without.";
-            Failure::new(Code::InvalidRequest, text)
-        })?;
-        let region = (purpose, Stands::Header);
         let proof = Proof::Header { algorithm: sigv4::ALGORITHM };
-        let outcome = self.verify(head, claim, content, region, (proof, Vec::new()));
-        outcome.map_err(|mut failure| {
-            if failure.code == Code::SignatureDoesNotMatch && stated.is_none() {
-                failure.message = UNSAID_MISMATCH.into();
-            }
-            failure
-        })
+        self.verify(head, claim, content, (purpose, Stands::Header), (proof, Vec::new()))
     }
 
     fn presigned(&self, head: &Head<'_>, now_ms: u64) -> Result<Authenticated, Failure> {

@@ -40,7 +40,7 @@ impl<'a, B: Body> Incoming<'a, B> {
 
 impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
     /// Takes the whole body, for whoever reads it afterwards, and tells its SHA-256 in hexadecimal;
-    /// `None` where it is too long, and then of no use any more.
+    /// `None` where it is too long for that.
     pub(super) async fn hold<R: Runtime>(
         &mut self,
         watch: &Watch<R>,
@@ -56,6 +56,7 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
                 None => break,
             }
             if whole.len() > HELD_BYTES_MAX {
+                self.held = Some(whole.freeze());
                 return Ok(None);
             }
         }
@@ -63,6 +64,11 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
         hex_into(&Sha256::digest(&whole), &mut hash);
         self.held = (!whole.is_empty()).then(|| whole.freeze());
         Ok(Some(hash))
+    }
+
+    /// Whether nothing says how much is still to come.
+    pub(super) fn is_open(&self) -> bool {
+        self.body.size_hint().upper().is_none()
     }
 
     /// Reads on to the end of a body that nobody wanted, if that is near: the connection goes on then.

@@ -1,5 +1,7 @@
 //! What monitoring asks, below the reserved name `minio`: health, which is anybody's, and metrics, which
-//! are anybody's where the operator says so and otherwise those of a bearer of root's token.
+//! are anybody's where the operator says so and otherwise need a token.
+
+mod version_3;
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -7,8 +9,10 @@ use http::header::{CONTENT_TYPE, HeaderName};
 use http::{HeaderMap, Method, StatusCode, Uri};
 
 use super::answer::{self, Answer};
+use super::auth::Arrival;
 use super::error::Failure;
 use super::{HEALTH_BUCKET, Server};
+use version_3::Groups;
 
 /// What a health question asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +48,14 @@ pub enum MetricsPage {
 
 /// What monitoring asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Question {
+pub(super) enum Question<'a> {
     Health(Health),
     Metrics(MetricsPage),
+    Groups(Groups<'a>),
 }
 
-impl Question {
-    pub(super) fn of(method: &Method, uri: &Uri) -> Option<Self> {
+impl<'a> Question<'a> {
+    pub(super) fn of(method: &Method, uri: &'a Uri) -> Option<Self> {
         let below_root = uri.path().strip_prefix('/')?;
         let question = below_root.strip_prefix(HEALTH_BUCKET)?;
         if method != Method::GET && method != Method::HEAD {
@@ -71,7 +76,7 @@ impl Question {
             "/v2/metrics/node" => Self::Metrics(MetricsPage::Node),
             "/v2/metrics/bucket" => Self::Metrics(MetricsPage::Bucket),
             "/v2/metrics/resource" => Self::Metrics(MetricsPage::Resource),
-            _ => return None,
+            other => Self::Groups(Groups::of(other.strip_prefix("/metrics/v3")?)?),
         })
     }
 }
@@ -79,21 +84,20 @@ impl Question {
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(super) async fn tell(
         &self,
-        question: Question,
+        question: Question<'_>,
         headers: &HeaderMap,
-        now_ms: u64,
+        arrival: Arrival,
     ) -> Result<Answer<M, R>, Failure> {
-        match question {
-            Question::Health(health) => Ok(self.health(health)),
-            Question::Metrics(page) => {
-                if !self.inner.metrics.are_public {
-                    self.inner.gate.check_bearer(headers, now_ms)?;
-                }
-                let mut answer = answer::text((self.inner.metrics.page)(page).await);
-                answer::set(&mut answer, CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
-                Ok(answer)
-            }
+        if !matches!(question, Question::Health(_)) && !self.inner.metrics.are_public {
+            self.check_bearer(headers, arrival).await?;
         }
+        let mut answer = answer::text(match question {
+            Question::Health(health) => return Ok(self.health(health)),
+            Question::Metrics(page) => (self.inner.metrics.page)(page).await,
+            Question::Groups(groups) => self.metrics_of(groups).await?,
+        });
+        answer::set(&mut answer, CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
+        Ok(answer)
     }
 
     fn health(&self, health: Health) -> Answer<M, R> {

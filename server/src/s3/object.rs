@@ -17,7 +17,7 @@ use super::request::Request;
 use super::versioning::{DELETE_MARKER, set_version, set_written_version, version_asked};
 use super::watch::Watch;
 use super::{Server, checksum, tagging};
-use crate::object::{Checksum, Deleted, Deletion, Error, Put, Written};
+use crate::object::{Checksum, Condition, Deleted, Deletion, Error, Put, Written};
 
 /// Longest object or part of one PUT, in bytes.
 const PUT_BYTES_MAX: u64 = 5 << 30;
@@ -43,7 +43,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         let mut body = RequestBody::new(body, watch, expected);
         let written = match is_open {
-            true => self.store().put_in_pieces(put, &mut body).await?,
+            true => {
+                self.check_prospect(&put).await?;
+                self.store().put_in_pieces(put, &mut body).await?
+            }
             false => self.store().put(put, &mut body).await?,
         };
         let mut answer = written_answer(&written);
@@ -51,6 +54,30 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             set_checksum_type(&mut answer, &written.checksums);
         }
         Ok(answer)
+    }
+
+    /// Fails where a body of unknown length would be gathered in vain. Its condition is weighed again where the version
+    /// is decided.
+    async fn check_prospect(&self, put: &Put) -> Result<(), Error> {
+        if matches!(put.condition, Condition::None) {
+            return self.store().bucket(&put.bucket).await.map(drop);
+        }
+        let etag = match self.store().head(&put.bucket, &put.key, None).await {
+            Ok(info) => Some(info.etag.to_string()),
+            Err(Error::NoSuchKey | Error::Deleted { .. }) => None,
+            Err(error) => return Err(error),
+        };
+        match (&put.condition, &etag) {
+            (Condition::Present | Condition::Matches(_), None) => Err(Error::NoSuchKey),
+            (Condition::Absent, Some(_)) => Err(Error::PreconditionFailed),
+            (Condition::Matches(named), Some(etag)) if named != etag => {
+                Err(Error::PreconditionFailed)
+            }
+            (Condition::Differs(named), Some(etag)) if named == etag => {
+                Err(Error::PreconditionFailed)
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(super) async fn delete_object(

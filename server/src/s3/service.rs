@@ -67,7 +67,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             tracing::error!(%method, path = uri.path(), request_id, "a request panicked");
             Err(Failure::new(Code::InternalError, "The request failed by a fault of the server."))
         });
-        if !body.ended && !expects_continue {
+        // Who uploads from a pipe may have nothing to send for long, and is not kept waiting for a refusal.
+        let is_urgent = outcome.is_err() && body.is_open() && !is_administration;
+        if !body.ended && !expects_continue && !is_urgent {
             body.drain(watch).await;
         }
         let mut answer = outcome.unwrap_or_else(|mut failure| {
@@ -160,7 +162,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if hosted.is_none()
             && let Some(question) = Question::of(method, uri)
         {
-            return self.tell(question, &headers, arrival.now_ms).await;
+            return self.tell(question, &headers, arrival).await;
         }
         if *method == Method::OPTIONS {
             let page = origins::Page::of(method, uri, &headers, &self.inner.domains);

@@ -16,6 +16,18 @@ use super::operation;
 use super::target::{Parameter, Target};
 
 pub(super) const ALGORITHM: &str = "AWS";
+/// Subresources that are younger than this version, and that boto3 or minio-go do not sign.
+const LEFT_OUT: [&str; 9] = [
+    "attributes",
+    "encryption",
+    "intelligent-tiering",
+    "legal-hold",
+    "object-lock",
+    "ownershipControls",
+    "policyStatus",
+    "publicAccessBlock",
+    "retention",
+];
 
 /// What of a request a signature covers.
 pub(super) struct Signed<'a> {
@@ -30,14 +42,28 @@ impl Signed<'_> {
     /// Whether `signature`, in base64, is that of this request, in time that does not depend on how much
     /// of it is.
     pub(super) fn verifies(&self, secret: &str, signature: &str) -> bool {
+        self.verifies_without(None, secret, signature)
+    }
+
+    /// The subresource of this request without which `signature` is right, where clients are known to leave it out.
+    pub(super) fn left_out(&self, secret: &str, signature: &str) -> Option<&'static str> {
+        let name = LEFT_OUT.into_iter().find(|name| self.target.query.has(name))?;
+        self.verifies_without(Some(name), secret, signature).then_some(name)
+    }
+
+    fn verifies_without(&self, parameter: Option<&str>, secret: &str, signature: &str) -> bool {
         // Of a bucket some clients sign the path with a slash behind it that they do not send.
         let lacks_slash = self.target.key.is_none() && !self.target.raw_path.ends_with('/');
-        verifies(secret, &self.string_to_sign(""), signature)
-            || (lacks_slash && verifies(secret, &self.string_to_sign("/"), signature))
+        let is_of = |end| verifies(secret, &self.text(end, parameter), signature);
+        is_of("") || (lacks_slash && is_of("/"))
     }
 
     /// `end` is put behind the path.
     pub(super) fn string_to_sign(&self, end: &str) -> Vec<u8> {
+        self.text(end, None)
+    }
+
+    fn text(&self, end: &str, without: Option<&str>) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
         out.extend_from_slice(self.method.as_bytes());
         for name in ["content-md5", "content-type"] {
@@ -55,7 +81,7 @@ impl Signed<'_> {
             out.extend_from_slice(&values.join(&b','));
             out.push(b'\n');
         }
-        canonical_resource(self.target, end, &mut out);
+        canonical_resource(self.target, end, without, &mut out);
         out
     }
 
@@ -73,12 +99,12 @@ fn trimmed(value: &HeaderValue) -> &[u8] {
 fn is_signed(parameter: &&Parameter) -> bool {
     let name = parameter.name.as_str();
     operation::is_subresource(name)
-        || ["partNumber", "versionId"].contains(&name)
+        || ["partNumber", "select-type", "versionId"].contains(&name)
         || name.starts_with("response-")
 }
 
 /// The path with its bucket, wherever that stood, and the signed parameters, decoded.
-fn canonical_resource(target: &Target, end: &str, out: &mut Vec<u8>) {
+fn canonical_resource(target: &Target, end: &str, without: Option<&str>, out: &mut Vec<u8>) {
     if let (true, Some(bucket)) = (target.is_hosted, &target.bucket) {
         out.push(b'/');
         out.extend_from_slice(bucket.as_bytes());
@@ -86,6 +112,7 @@ fn canonical_resource(target: &Target, end: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(target.raw_path.as_bytes());
     out.extend_from_slice(end.as_bytes());
     let mut signed: Vec<&Parameter> = target.query.iter().filter(is_signed).collect();
+    signed.retain(|parameter| Some(parameter.name.as_str()) != without);
     signed.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     for (index, parameter) in signed.into_iter().enumerate() {
         out.push(if index == 0 { b'?' } else { b'&' });
@@ -180,7 +207,7 @@ mod tests {
         let resource = |query: &str| {
             let mut out = Vec::new();
             let target = Target::parse("/b/k", Some(query)).expect("parses");
-            canonical_resource(&target, "", &mut out);
+            canonical_resource(&target, "", None, &mut out);
             String::from_utf8(out).expect("text")
         };
         assert_eq!(resource("uploadId=a%2Bb&partNumber=2"), "/b/k?partNumber=2&uploadId=a+b");

@@ -78,6 +78,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                     return of(Service::Health, format!("{health:?}"));
                 }
                 Some(Question::Metrics(page)) => return of(Service::Metrics, format!("{page:?}")),
+                Some(Question::Groups(_)) => return of(Service::Metrics, "V3".to_owned()),
                 None if let Some(operation) = admin::operation(uri.path()) => {
                     return of(Service::Administration, name_of_call(operation));
                 }

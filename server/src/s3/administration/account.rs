@@ -38,7 +38,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// The buckets that somebody may see, what is in them, and what it may do there.
     pub(super) async fn buckets_of(&self, asker: &mut Asker) -> Result<Value, Failure> {
         let mut told = Vec::new();
-        for (bucket, usage) in self.store().used_buckets().await? {
+        for (bucket, usage) in self.inner.census.take(self.store()).await.used {
             let access = self.access(asker, &bucket.name).await?;
             if !access.reads && !access.writes {
                 continue;

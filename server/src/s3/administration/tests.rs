@@ -2,7 +2,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::admin::census::{Census, Known};
 use crate::identity::WrappingKeys;
+use crate::object::testing::settle_all;
 use crate::s3::testing::administrator::{ROOT, Signer, ask, put_sealed, send};
 use crate::s3::testing::world::{Response, World, world};
 use crate::s3::testing::{ALICE, CAROL, TestRequest};
@@ -261,4 +263,24 @@ fn bounds_hold_for_master_keys() {
     let status = |path: &str| ask(&world, bound, "GET", &format!("/minio/kms/v1/{path}")).status;
     assert_eq!(["key/status?key-id=other", "key/status", "version"].map(status), [200, 403, 403]);
     assert_eq!(status("key/status?key-id=%2A"), 403, "a name is no pattern");
+}
+
+#[test]
+fn what_was_counted_last_stands_while_nobody_can_count() {
+    let (world, census) = (world(), Census::default());
+    let take = |census: &Census| {
+        let (census, store) = (census.clone(), world.store.clone());
+        world.simulation.block_on(&world.runtime, async move { census.take(&store).await })
+    };
+    let sizes = |known: &Known| known.used.iter().map(|(_, usage)| usage.bytes).collect::<Vec<_>>();
+    assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
+    let store = world.store.clone();
+    world.simulation.block_on(&world.runtime, async move { settle_all(&store).await });
+    let whole = take(&census);
+    assert_eq!((sizes(&whole), whole.hindrance), (vec![4], None));
+    (0..4).for_each(|drive| world.lose(drive));
+    let last = take(&census);
+    assert_eq!((sizes(&last), last.counted_at), (vec![4], whole.counted_at));
+    assert!(last.hindrance.is_some());
+    assert_eq!(take(&Census::default()).counted_at, None);
 }

@@ -1,6 +1,9 @@
-//! Tokens that let monitoring in: JSON web tokens of root's, as `mc admin prometheus generate` makes
-//! them. One algorithm (HS512, keyed by root's secret) is taken, whatever a token says of itself.
+//! Tokens that let monitoring in: JSON web tokens, as `mc admin prometheus generate` makes
+//! them. One algorithm (HS512, keyed by the secret of the access key that is named) is taken, whatever a token says of
+//! itself.
 
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
@@ -9,34 +12,50 @@ use http::header::AUTHORIZATION;
 use serde_json::Value;
 use sha2::Sha512;
 
-use super::{Gate, denied};
+use super::decision::asker;
+use super::{Arrival, Authenticated, Payload, Proof, denied};
+use crate::policy::{Action, Resource, Verdict};
+use crate::s3::Server;
 use crate::s3::error::Failure;
 
 /// Longer ones are not looked at, in bytes.
 const TOKEN_BYTES_MAX: usize = 4096;
 
-impl Gate {
-    /// Fails unless the request bears a token of root's.
-    pub(in crate::s3) fn check_bearer(
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    /// Fails unless the request bears a token of somebody who may read metrics.
+    pub(in crate::s3) async fn check_bearer(
         &self,
         headers: &HeaderMap,
-        now_ms: u64,
+        arrival: Arrival,
     ) -> Result<(), Failure> {
         let token = token(headers).ok_or_else(refusal)?;
         let (signed, signature) = token.rsplit_once('.').ok_or_else(refusal)?;
         let (header, claims) = signed.split_once('.').ok_or_else(refusal)?;
         let (header, claims) = (json(header)?, json(claims)?);
         let name = claims["sub"].as_str().ok_or_else(refusal)?;
-        let secret = self.users.root_secret(name).ok_or_else(refusal)?;
+        let claimant = self.claimant_named(name).await?;
+        let (identity, secret) =
+            self.inner.gate.users.find(name, claimant.as_ref(), false).map_err(|_| refusal())?;
         let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| refusal())?;
         let mac = Hmac::<Sha512>::new_from_slice(secret.as_bytes()).expect("a key of any length");
         let verified = mac.chain_update(signed).verify_slice(&signature);
         if header["alg"] != "HS512" || verified.is_err() {
             return Err(refusal());
         }
+        let bearer = Authenticated {
+            identity,
+            proof: Proof::Nothing,
+            payload: Payload::Unsigned,
+            hoisted: Vec::new(),
+        };
+        let verdict =
+            asker(&bearer, arrival).about_deployment(Action::Prometheus, Resource::Service, &[]);
+        if verdict != Verdict::Allowed {
+            return Err(refusal());
+        }
         // In seconds since 1970; a token without it does not expire.
         match claims.get("exp").map(|expires| expires.as_f64().ok_or_else(refusal)).transpose()? {
-            Some(expires) if expires * 1000.0 <= now_ms as f64 => {
+            Some(expires) if expires * 1000.0 <= arrival.now_ms as f64 => {
                 Err(denied("The token has expired; make a new one."))
             }
             _ => Ok(()),
@@ -58,5 +77,7 @@ fn json(part: &str) -> Result<Value, Failure> {
 }
 
 fn refusal() -> Failure {
-    denied("Metrics need a bearer token of root's, or MINIO_PROMETHEUS_AUTH_TYPE=public.")
+    denied(
+        "Metrics need a bearer token of somebody who may do admin:Prometheus, or MINIO_PROMETHEUS_AUTH_TYPE=public.",
+    )
 }

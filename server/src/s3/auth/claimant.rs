@@ -36,6 +36,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.look_up(named).await
     }
 
+    pub(super) async fn claimant_named(
+        &self,
+        access_key: &str,
+    ) -> Result<Option<Claimant>, Failure> {
+        self.look_up(Some(Named { access_key, token: None })).await
+    }
+
     async fn look_up(&self, named: Option<Named<'_>>) -> Result<Option<Claimant>, Failure> {
         let Some(Named { access_key, token }) = named else { return Ok(None) };
         if self.inner.gate.users.have(access_key) || !is_user_name(access_key) {

@@ -95,8 +95,4 @@ impl Users {
     pub(super) fn root_name(&self) -> &str {
         &self.root.access_key
     }
-
-    pub(super) fn root_secret(&self, access_key: &str) -> Option<&str> {
-        (access_key == self.root.access_key).then_some(&self.root.secret_key)
-    }
 }

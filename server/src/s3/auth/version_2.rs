@@ -114,8 +114,21 @@ impl Gate {
     ) -> Result<Identity, Failure> {
         let has_token = signed.headers.contains_key("x-amz-security-token");
         let (identity, secret) = self.users.find(access_key, claimant, has_token)?;
+        // This header is signed, and no other operation has it: it stands for its subresource, both ways.
+        let is_for_attributes = signed.headers.contains_key("x-amz-object-attributes");
+        if is_for_attributes && !signed.target.query.has("attributes") {
+            return Err(denied(
+                "What is signed with x-amz-object-attributes is good for ?attributes alone; add that, or sign without \
+                 the header.",
+            ));
+        }
         if signed.verifies(secret, signature) {
             return Ok(identity);
+        }
+        match signed.left_out(secret, signature) {
+            Some("attributes") if is_for_attributes => return Ok(identity),
+            Some(subresource) => return Err(uncovered(subresource)),
+            None => {}
         }
         let failure = mismatch(access_key, signature);
         let names = signed.headers.keys().map(HeaderName::as_str);
@@ -125,6 +138,14 @@ impl Gate {
             false => failure,
         })
     }
+}
+
+/// Were it taken, a link that lists a bucket, or makes one, would read or change what the bucket is set to.
+fn uncovered(subresource: &str) -> Failure {
+    denied(format!(
+        "The signature of version 2 leaves out ?{subresource}, and so is that of another request. Use version 4; in \
+         boto3: Config(signature_version='s3v4')."
+    ))
 }
 
 /// The headers as they were signed. Where a link and a header speak of the same, the header counts here;

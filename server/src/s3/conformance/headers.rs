@@ -2,8 +2,8 @@
 
 use super::begin;
 use crate::s3::request::OWNER_ID;
-use crate::s3::testing::TestRequest;
 use crate::s3::testing::world::{World, refused, world};
+use crate::s3::testing::{ACCESS, ALICE, TestRequest};
 
 /// Method, target and headers of a request.
 type Asked<'a> = (&'static str, &'a str, &'a [(&'a str, &'a str)]);
@@ -150,8 +150,8 @@ fn the_hash_of_a_body_need_not_be_said() {
     assert_eq!(world.send(&put().sign_unsaid(b"data"), b"data").status, 200);
     let get = TestRequest::new("GET", "/bucket/key", "").sign_unsaid(b"");
     assert_eq!(world.send(&get, b"").text(), "data");
-    // What is sent must be what was signed, also where nothing was.
-    for signed in [b"dato".as_slice(), b"data ", b""] {
+    // What is sent must be what was signed.
+    for signed in [b"dato".as_slice(), b"data "] {
         let answer = world.send(&put().sign_unsaid(signed), b"data");
         refused(&answer, 403, "SignatureDoesNotMatch");
         assert!(answer.element("Reason").contains("UNSIGNED-PAYLOAD"), "{answer:?}");
@@ -163,6 +163,35 @@ fn the_hash_of_a_body_need_not_be_said() {
     assert_eq!(world.ask("GET", "/bucket/key", &[], b"").body, longest);
     let long = vec![7; (64 << 10) + 1];
     refused(&world.send(&put().sign_unsaid(&long), &long), 400, "InvalidRequest");
+}
+
+/// `curl -T` before version 8 signs the hash of no body.
+#[test]
+fn an_upload_whose_body_was_left_out_is_an_unsigned_one() {
+    let world = world();
+    let put = |path| TestRequest::new("PUT", path, "");
+    for data in [vec![1; 4], vec![2; 100_000]] {
+        assert_eq!(world.send(&put("/bucket/key").sign_unsaid(b""), &data).status, 200);
+        let stranger = put("/bucket/key").by((ACCESS, "wrong")).sign_unsaid(b"");
+        assert!(matches!(world.send(&stranger, &data[1..]).status, 400 | 403));
+        assert!(world.ask("GET", "/bucket/key", &[], b"").body == data);
+    }
+    let policy = br#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": "*",
+        "Condition": {"StringNotEquals": {"s3:x-amz-content-sha256": "UNSIGNED-PAYLOAD"}}}}"#;
+    for (path, query) in [
+        ("/bucket", "policy"),
+        ("/bucket/key", "tagging"),
+        ("/minio/admin/v3/add-canned-policy", "name=a"),
+    ] {
+        let mut document = put(path);
+        document.query = query.to_owned();
+        assert_eq!(world.send(&document.sign_unsaid(b""), policy).status, 403, "{path}");
+    }
+    assert_eq!(world.ask("PUT", "/bucket?policy", &[], policy).status, 204);
+    let by_alice =
+        |signed: &[u8]| world.send(&put("/bucket/key").by(ALICE).sign_unsaid(signed), b"data");
+    assert_eq!(by_alice(b"data").status, 200);
+    refused(&by_alice(b""), 403, "AccessDenied");
 }
 
 #[test]

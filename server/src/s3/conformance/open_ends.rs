@@ -1,6 +1,7 @@
 //! Uploads that state no length, as of what comes from a pipe.
 
 use basalt_engine::drive::KEPT_FOR;
+use basalt_engine::seam::Clock;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use http::HeaderMap;
@@ -8,7 +9,7 @@ use http::HeaderMap;
 use super::begin;
 use crate::object::testing::{free_orphans, settle_all};
 use crate::s3::testing::world::{Response, World, bytes, crc32, etag, payloads, refused, world};
-use crate::s3::testing::{Pipe, TestRequest};
+use crate::s3::testing::{ALICE, Pipe, TestRequest};
 
 const UNSIGNED: &str = "UNSIGNED-PAYLOAD";
 /// What is gathered before any of it is written.
@@ -16,7 +17,11 @@ const PIECE: usize = 8 << 20;
 
 /// Sends the head of a request, and these bytes of its body.
 fn stream(world: &World, request: TestRequest, data: &[u8]) -> Pipe {
-    let head = request.sign().with("transfer-encoding", "chunked").wire(b"");
+    stream_signed(world, request.sign(), data)
+}
+
+fn stream_signed(world: &World, request: TestRequest, data: &[u8]) -> Pipe {
+    let head = request.with("transfer-encoding", "chunked").wire(b"");
     let head = String::from_utf8(head).expect("text").replace("content-length: 0\r\n", "");
     let pipe = world.connect();
     pipe.send(head.as_bytes());
@@ -120,4 +125,56 @@ fn a_part_says_its_length() {
     let mut request = TestRequest::new("PUT", "/bucket/key", UNSIGNED);
     request.query = format!("partNumber=1&uploadId={id}");
     refused(&put(&world, request, b"data"), 411, "MissingContentLength");
+}
+
+#[test]
+fn a_refusal_does_not_wait_for_the_body() {
+    let world = world();
+    assert_eq!(world.ask("PUT", "/bucket/key", &[], b"before").status, 200);
+    let (its, other) = (etag(b"before"), etag(b"other"));
+    let chunk = format!("1;chunk-signature={}\r\na\r\n", "0".repeat(64));
+    let to = |path| TestRequest::new("PUT", path, "STREAMING-AWS4-HMAC-SHA256-PAYLOAD");
+    for (request, sent, status, code) in [
+        (to("/absent/key"), "", 404, "NoSuchBucket"),
+        (to("/absent/key").with("x-amz-decoded-content-length", "9"), "", 404, "NoSuchBucket"),
+        (to("/bucket/key").by(ALICE), "", 403, "AccessDenied"),
+        (to("/bucket/key").with("if-none-match", "*"), "", 412, "PreconditionFailed"),
+        (to("/bucket/key").with("if-none-match", &its), "", 412, "PreconditionFailed"),
+        (to("/bucket/key").with("if-match", &other), "", 412, "PreconditionFailed"),
+        (to("/bucket/absent").with("if-match", &its), "", 404, "NoSuchKey"),
+        (to("/bucket/key"), &chunk, 403, "SignatureDoesNotMatch"),
+    ] {
+        let began = world.runtime.now();
+        refused(&world.end(stream(&world, request, sent.as_bytes())), status, code);
+        assert_eq!(world.runtime.now().since(began).as_secs(), 0, "{code}");
+    }
+    for (path, name, value) in
+        [("/bucket/key", "if-match", &*its), ("/bucket/new", "if-none-match", "*")]
+    {
+        assert_eq!(
+            put(&world, TestRequest::new("PUT", path, UNSIGNED).with(name, value), b"after").status,
+            200
+        );
+    }
+}
+
+#[test]
+fn a_condition_is_weighed_again_at_the_end() {
+    let world = world();
+    let request = TestRequest::new("PUT", "/bucket/key", UNSIGNED).with("if-none-match", "*");
+    let pipe = stream(&world, request, &bytes(PIECE + 1));
+    assert!((0..100_000).any(|_| uploads(&world) == 1), "its first piece is written");
+    assert_eq!(world.ask("PUT", "/bucket/key", &[], b"faster").status, 200);
+    pipe.send(b"0\r\n\r\n");
+    refused(&world.end(pipe), 412, "PreconditionFailed");
+}
+
+/// `curl -T -` before version 8: what was read in search of its hash is part of the object.
+#[test]
+fn neither_length_nor_hash_need_be_said() {
+    let (world, data) = (world(), bytes(200_000));
+    let pipe =
+        stream_signed(&world, TestRequest::new("PUT", "/bucket/key", "").sign_unsaid(b""), &data);
+    pipe.send(b"0\r\n\r\n");
+    assert_eq!(world.end(pipe).header("etag"), etag(&data));
 }

@@ -36,7 +36,7 @@ fn health_is_told_to_anybody() {
 }
 
 #[test]
-fn metrics_need_roots_token() {
+fn metrics_need_a_token() {
     let world = world();
     let far = NOW_MS / 1000 + 3600;
     let claims = |subject: &str, expires: u64| {
@@ -73,6 +73,7 @@ fn metrics_need_roots_token() {
         refused(&answer, 403, "AccessDenied");
     }
     refused(&get(&world, "/minio/v2/metrics/cluster"), 403, "AccessDenied");
+    refused(&get(&world, "/minio/metrics/v3/api"), 403, "AccessDenied");
     let signed = world.ask("GET", "/minio/v2/metrics/cluster", &[], b"");
     refused(&signed, 403, "AccessDenied");
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::admin::sealed;
 use crate::s3::testing::administrator::{ROOT, Signer, Told, answer, ask, put_sealed, send};
 use crate::s3::testing::world::{World, world};
-use crate::s3::testing::{ACCESS, ALICE, SECRET};
+use crate::s3::testing::{ACCESS, ALICE, SECRET, bearer};
 
 const ANN: Signer = ("ann", "secret-of-ann");
 const BEN: Signer = ("ben", "secret-of-ben");
@@ -492,4 +492,37 @@ fn tools_that_manage_identities_find_what_they_put() {
     is(read(&world, key), FOUND);
     let quota = ask(&world, ROOT, "GET", "get-bucket-quota?bucket=bucket").document;
     assert_eq!(quota["quota"], 0);
+}
+
+#[test]
+fn a_bucket_of_home_folders_is_shown() {
+    let world = filled();
+    add_user(&world, ROOT, ANN).is_done();
+    let shown = || world.ask_as(ANN, "GET", "/", &[], b"").elements("Name").len();
+    assert_eq!(shown(), 0);
+    let top = json!({"StringEquals": {"s3:prefix": ["", "ann/"], "s3:delimiter": "/"}});
+    let statement =
+        json!({"Effect": "Allow", "Action": "s3:ListBucket", "Resource": "*", "Condition": top});
+    add_policy(&world, "home", &statement);
+    attach(&world, ROOT, ("user", "ann"), "home").is_done();
+    assert_eq!(shown(), 1);
+}
+
+#[test]
+fn metrics_are_read_by_whoever_may() {
+    let world = world();
+    let status = |(name, secret): Signer| {
+        let token = bearer(r#"{"alg":"HS512"}"#, &json!({"sub": name}).to_string(), secret);
+        let header = ("authorization", &*format!("Bearer {token}"));
+        world.ask_unsigned("GET", "/minio/v2/metrics/node", &[header], b"").status
+    };
+    add_user(&world, ROOT, ANN).is_done();
+    assert_eq!(status(ANN), 403);
+    attach(&world, ROOT, ("user", "ann"), "diagnostics").is_done();
+    assert_eq!([ANN, (ANN.0, BEN.1), BEN].map(status), [200, 403, 403]);
+    let policy = json!({"Statement": {"Effect": "Allow", "Action": "admin:ServerInfo"}});
+    add_key(&world, ROOT, BEN, &json!({"policy": policy})).is_done();
+    assert_eq!(status(BEN), 403, "a key of root's goes by its bounds");
+    ask(&world, ROOT, "PUT", "set-user-status?accessKey=ann&status=disabled").is_done();
+    assert_eq!(status(ANN), 403);
 }

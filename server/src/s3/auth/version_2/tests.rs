@@ -84,13 +84,11 @@ fn no_parameter_makes_another_request_of_it() {
         for parameter in [
             "tagging",
             "acl",
-            "attributes",
             "uploads",
             "uploadId=1",
             "versionId=1",
             "versions",
             "policy",
-            "publicAccessBlock",
             "partNumber=1",
             "response-content-type=text%2Fhtml",
         ] {
@@ -103,6 +101,40 @@ fn no_parameter_makes_another_request_of_it() {
     }
     let lines = extended(&link, "x-amz-meta-a=1%0Ax-amz-acl:private");
     assert_eq!(code(&lines), Some(Code::InvalidArgument), "two lines of one header");
+}
+
+#[test]
+fn who_leaves_a_subresource_out_is_told_what_to_do() {
+    let names = "attributes encryption intelligent-tiering legal-hold object-lock ownershipControls policyStatus \
+                 publicAccessBlock retention";
+    for name in names.split(' ') {
+        for method in ["GET", "PUT", "DELETE"] {
+            let plain = || request(method, "/bucket");
+            assert_eq!(code(&extended(&plain(), name).sign_2()), None, "{name}");
+            for signed in [plain().sign_2(), plain().presign_2(NOW_SECONDS)] {
+                let failure =
+                    extended(&signed, name).authenticate(None, NOW_MS).err().expect("refused");
+                assert_eq!(failure.code, Code::AccessDenied);
+                assert!(
+                    failure.text().contains(name) && failure.text().contains("s3v4"),
+                    "{failure:?}"
+                );
+            }
+            assert_eq!(code(&extended(&plain().by((ACCESS, "wrong")).sign_2(), name)), MISMATCH);
+        }
+    }
+}
+
+/// As boto3 signs it.
+#[test]
+fn attributes_are_signed_by_their_header() {
+    let get = || request("GET", "/bucket/key").with("x-amz-object-attributes", "ETag");
+    for signed in [get().sign_2(), get().presign_2(NOW_SECONDS)] {
+        assert_eq!(code(&extended(&signed, "attributes")), None);
+        assert_eq!(code(&signed), Some(Code::AccessDenied), "it does not read the object");
+        assert_eq!(code(&extended(&signed, "attributes&versionId=1")), MISMATCH);
+        assert_eq!(code(&signed.without("x-amz-object-attributes")), MISMATCH);
+    }
 }
 
 #[test]

@@ -1,0 +1,58 @@
+//! Signatures of version 4 that come without `x-amz-content-sha256`, as those of curl before version 8.
+//!
+//! They cover the hash of the body; with `curl -T`, that of no body, whatever is sent. The latter binds nothing, and is
+//! taken for what it is: an upload with `UNSIGNED-PAYLOAD`, which policies see as such. Only the bytes of objects and
+//! parts may come so, never a document that says what is to be done.
+
+use super::{Authenticated, Gate, Head, Payload, Purpose};
+use crate::s3::error::{Code, Failure};
+use crate::s3::operation::Operation;
+use crate::s3::sigv4::UNSIGNED_PAYLOAD;
+
+const OF_NO_BODY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+const MISMATCH: &str = "Without a header x-amz-content-sha256 the signature has to cover the hash of the body that \
+    was sent. Check the secret key; with curl send a document by --data-binary, or add -H \
+    'x-amz-content-sha256: UNSIGNED-PAYLOAD'.";
+const TOO_LONG: &str = "The request lacks the header x-amz-content-sha256, without which the hash of a body above \
+    64 KiB cannot be signed. Send the header, or upload by curl -T; if you did that, check the secret key.";
+
+impl Gate {
+    pub(super) fn header_without_hash(
+        &self,
+        head: &Head<'_>,
+        fields: &str,
+        now_ms: u64,
+        purpose: Purpose,
+    ) -> Result<Authenticated, Failure> {
+        let over = |content| self.header_over(content, head, fields, now_ms, purpose);
+        let refusal = match head.body_sha256.map(over) {
+            Some(Err(mut failure)) if failure.code == Code::SignatureDoesNotMatch => {
+                failure.message = MISMATCH.into();
+                failure
+            }
+            Some(outcome) => return outcome,
+            None => Failure::new(Code::InvalidRequest, TOO_LONG),
+        };
+        if purpose != Purpose::Objects || !is_upload(head) {
+            return Err(refusal);
+        }
+        match over(OF_NO_BODY) {
+            Ok(signed) => {
+                let hoisted =
+                    vec![("x-amz-content-sha256".to_owned(), UNSIGNED_PAYLOAD.to_owned())];
+                Ok(Authenticated { payload: Payload::Unsigned, hoisted, ..signed })
+            }
+            Err(failure) if failure.code == Code::SignatureDoesNotMatch => Err(refusal),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+fn is_upload(head: &Head<'_>) -> bool {
+    let operation = || Operation::of(&http::Method::PUT, head.target, head.headers);
+    head.method == "PUT"
+        && matches!(
+            operation(),
+            Ok(Operation::PutObject | Operation::PutPart | Operation::PutTarball)
+        )
+}
