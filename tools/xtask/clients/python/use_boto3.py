@@ -276,6 +276,15 @@ def presigned_by_version_4():
     presigned(client(signature_version="s3v4"), "&X-Amz-Signature=")
 
 
+def subresources_by_version_2():
+    old = client(signature_version="s3")
+    put("old", b"four")
+    assert old.get_object_attributes(Bucket=BUCKET, Key="old", ObjectAttributes=["ObjectSize"])["ObjectSize"] == 4
+    assert old.get_object_tagging(Bucket=BUCKET, Key="old")["TagSet"] == []
+    # It signs the same for this as for the removal of the bucket.
+    refused("AccessDenied", old.delete_public_access_block)
+
+
 def forms():
     """As a browser sends them, signed by default and by version 4."""
     for signer in (s3, client(signature_version="s3v4")):
@@ -306,4 +315,4 @@ def emptied():
 run(buckets, default_checksums, every_checksum, wrong_checksums, metadata, multipart,
     multipart_refusals, conditional_put, conditional_race, conditional_get, ranges, delimiters,
     key_and_folder, unicode_keys, control_keys, dotted_keys, long_key, delete_many, copy,
-    presigned_by_default, presigned_by_version_4, forms, emptied)
+    presigned_by_default, presigned_by_version_4, subresources_by_version_2, forms, emptied)

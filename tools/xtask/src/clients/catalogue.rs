@@ -64,13 +64,19 @@ const MC: Origin = go("github.com/minio/mc", "v0.0.0-20250313080218-cf909e1063a9
 const RCLONE: Origin = go("github.com/rclone/rclone", "v1.76.0", ".", "rclone");
 const RESTIC: Origin = go("github.com/restic/restic", "v0.18.1", "./cmd/restic", "restic");
 const S5CMD: Origin = go("github.com/peak/s5cmd/v2", "v2.3.0", ".", "s5cmd");
+const OPENLDAP: Origin = Origin::Beside {
+    program: "/usr/sbin/slapd",
+    package: "slapd",
+    client: &script("aws", "minio", "use_directory.py"),
+};
 
-static CLIENTS: [Client; 22] = [
+static CLIENTS: [Client; 23] = [
     command("aws", true, python_command("awscli", "aws"), aws::run),
     library("boto3", true, script("aws", "boto3", "use_boto3.py")),
     library("minio-py", true, script("aws", "minio", "use_minio.py")),
     library("minio-admin", false, script("aws", "minio", "use_minio_admin.py")),
     library("oidc-provider", false, script("sign_in", "oidc-provider-mock", "use_provider.py")),
+    library("openldap", false, OPENLDAP),
     library("aws-sdk-js", false, Origin::Node { package: "@aws-sdk/client-s3", script: "use.mjs" }),
     library("net-http", false, go_library("net/http", "http")),
     library("minio-go", false, go_library("github.com/minio/minio-go/v7", "minio")),

@@ -19,6 +19,12 @@ const LIMIT: Duration = Duration::from_secs(1800);
 pub(crate) enum Origin {
     Python(Python),
     Go(Go),
+    /// A client that starts a `program` of the machine's, which Debian has in `package`.
+    Beside {
+        program: &'static str,
+        package: &'static str,
+        client: &'static Origin,
+    },
     /// A program of ours in Go that uses `package`; it is told which `part` of it to run.
     GoLibrary {
         package: &'static str,
@@ -94,6 +100,12 @@ impl Origin {
         fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
         match self {
             Self::Python(python) => python.install(&folder),
+            Self::Beside { program, client, .. } if Path::new(program).is_file() => {
+                client.install()
+            }
+            Self::Beside { program, package, .. } => Ok(Installed::Absent(format!(
+                "there is no {program}: install the package {package}"
+            ))),
             Self::Go(go) => go.install(&folder),
             Self::GoLibrary { package, part } => install_go_library(&folder, package, part),
             Self::Node { package, script } => install_node(&folder, package, script),
