@@ -101,7 +101,10 @@ impl Call {
         match self {
             Self::Export => return Ok(settings.opened().await?.export(settings.environment())),
             Self::Get => return get(settings, parameters.one("key")).await,
-            Self::Help => return help(parameters.one("subSys"), parameters.one("key")),
+            Self::Help => {
+                let as_variables = parameters.all("env").next().is_some();
+                return help(parameters.one("subSys"), parameters.one("key"), as_variables);
+            }
             Self::History => return history(settings, parameters.one("count")).await,
             Self::Import => settings.replace(&text).await?,
             Self::Set => settings.set(&text).await?,
@@ -133,7 +136,7 @@ async fn history<M: Mailbox, R: Runtime>(settings: &Settings<M, R>, count: &str)
 }
 
 /// Without a subsystem, all of them; without a key, all of the subsystem's.
-fn help(name: &str, key: &str) -> Result<String> {
+fn help(name: &str, key: &str, as_variables: bool) -> Result<String> {
     let line = |key: &str, description: &str, has_targets: bool| {
         json!({
             "key": key,
@@ -153,14 +156,18 @@ fn help(name: &str, key: &str) -> Result<String> {
             let subsystem = section.subsystem;
             let is_meant = |setting: &&Setting| key.is_empty() || setting.key == key;
             let settings = subsystem.settings.iter().filter(is_meant);
-            let lines = settings.map(|one| line(one.key, one.description, false)).collect();
+            let called = |one: &Setting| match as_variables {
+                true => format!("MINIO_{}", section.variable(one)),
+                false => one.key.to_owned(),
+            };
+            let lines = settings.map(|one| line(&called(one), one.description, false)).collect();
             (subsystem.description, lines)
         }
     };
     Ok(json!({
         "subSys": name,
         "description": description,
-        "multipleTargets": false,
+        "multipleTargets": Section::parse(name).is_some_and(|one| one.subsystem.has_targets()),
         "keysHelp": lines,
     })
     .to_string())
@@ -178,13 +185,15 @@ mod tests {
     #[test]
     fn help_names_what_there_is() {
         let help = |name: &str, key: &str| -> serde_json::Value {
-            let text = help(name, key).expect("it is there");
+            let text = help(name, key, false).expect("it is there");
             serde_json::from_str(&text).expect("JSON")
         };
         let all = help("", "");
         let names = all["keysHelp"].as_array().expect("a list").iter().map(|one| &one["key"]);
         assert!(names.clone().any(|name| name == "storage_class"), "{all}");
         assert_eq!(help("storage_class", "rrs")["keysHelp"].as_array().map(Vec::len), Some(1));
-        assert!(super::help("notify_webhook", "").is_err());
+        assert!(super::help("notify_webhook", "", false).is_err());
+        assert_eq!(help("audit_webhook", "")["multipleTargets"], true);
+        assert!(super::help("site", "", true).is_ok_and(|text| text.contains("MINIO_SITE_REGION")));
     }
 }

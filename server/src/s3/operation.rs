@@ -10,7 +10,7 @@ use super::error::{Code, Failure};
 use super::tarball;
 use super::target::{Query, Target};
 pub(super) use refused::refuse_headers;
-use refused::{check_part, check_version, refuse_unknown_subresource};
+use refused::{check_part, check_version, refuse_look_into_zip, refuse_unknown_subresource};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
@@ -212,6 +212,7 @@ impl Operation {
         let subresource = subresource(&target.query)?;
         refuse_unknown_subresource(method, target.key.is_some(), &target.query)?;
         refuse_headers(headers)?;
+        refuse_look_into_zip(method, target, headers)?;
         let operation = match (&target.bucket, &target.key) {
             (None, _) => of_service(method, subresource),
             (Some(_), None) => {
@@ -255,7 +256,8 @@ pub(super) fn is_subresource(parameter: &str) -> bool {
 fn subresource(query: &Query) -> Result<Option<&str>, Failure> {
     let mut names =
         query.iter().map(|one| one.name.as_str()).filter(|name| SUBRESOURCES.contains(name));
-    match (names.next(), names.next()) {
+    let first = names.next();
+    match (first, names.find(|name| (first, *name) != (Some("events"), "events"))) {
         (first, None) => Ok(first),
         (_, Some(second)) => {
             let text = "The request names more than one subresource.";
@@ -452,6 +454,9 @@ mod tests {
             ("PUT", "/b/k?annotation=x"),
             ("GET", "/b/k?abac"),
             ("GET", "/b?abac"),
+            ("GET", "/b?events=a&events=b&prefix=&suffix=&ping=10"),
+            ("GET", "/b?replication-metrics=2"),
+            ("GET", "/b/k?lambdaArn=a"),
             ("GET", "/?session-token"),
             ("DELETE", "/b/k?v12"),
             ("PUT", "/b/k?uploadId=u"),
@@ -484,6 +489,21 @@ mod tests {
             headers.insert(COPY_SOURCE, "/a/k".parse().expect("a value"));
             headers.insert("x-amz-tagging-directive", "COPY".parse().expect("a value"));
             assert_eq!(Operation::of(&Method::PUT, &target, &headers), Ok(operation));
+        }
+    }
+
+    #[test]
+    fn a_zip_is_not_looked_into() {
+        let mut headers = HeaderMap::new();
+        headers.insert("x-minio-extract", "true".parse().expect("a value"));
+        for (path, query, is_taken) in [
+            ("/b/a.zip/k", None, false),
+            ("/b", Some("prefix=a.zip/"), false),
+            ("/b/a.zip", None, true),
+        ] {
+            let target = Target::parse(path, query).expect("parses");
+            assert_eq!(Operation::of(&Method::GET, &target, &headers).is_ok(), is_taken, "{path}");
+            assert!(Operation::of(&Method::GET, &target, &HeaderMap::new()).is_ok(), "{path}");
         }
     }
 

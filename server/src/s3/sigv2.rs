@@ -17,11 +17,12 @@ use super::target::{Parameter, Target};
 
 pub(super) const ALGORITHM: &str = "AWS";
 /// Subresources that are younger than this version, and that boto3 or minio-go do not sign.
-const LEFT_OUT: [&str; 9] = [
+const LEFT_OUT: [&str; 10] = [
     "attributes",
     "encryption",
     "intelligent-tiering",
     "legal-hold",
+    "metadataTable",
     "object-lock",
     "ownershipControls",
     "policyStatus",

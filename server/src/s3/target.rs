@@ -113,8 +113,8 @@ impl Query {
 }
 
 const PARAMETERS_MAX: usize = 64;
-/// Names that stand there once for each of their values, in questions of administrators.
-const REPEATED: [&str; 4] = ["group", "policy", "user", "users"];
+/// Names that stand there once for each of their values, in questions of administrators and for events.
+const REPEATED: [&str; 6] = ["events", "group", "policy", "user", "userDNs", "users"];
 
 fn malformed(what: &'static str) -> Failure {
     let message = format!("The {what} of the request is not valid percent-encoded UTF-8.");

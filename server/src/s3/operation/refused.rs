@@ -5,7 +5,7 @@ use http::{HeaderMap, Method};
 
 use super::{Operation, SUBRESOURCES};
 use crate::s3::error::Failure;
-use crate::s3::target::{Parameter, Query};
+use crate::s3::target::{Parameter, Query, Target};
 use crate::s3::versioning::parse_name;
 
 /// Parameters that clients send without a value too.
@@ -44,9 +44,16 @@ const HEADERS_NOT_IMPLEMENTED: [&str; 7] = [
     "x-amz-server-side-encryption*",
     "x-amz-write-offset-bytes",
 ];
-/// Of objects, and not implemented.
-const LATER_SUBRESOURCES: [&str; 5] =
-    ["abac", "annotation", "annotations", "metadataConfiguration", "renameObject"];
+/// Not implemented, with a value or without.
+const LATER_SUBRESOURCES: [&str; 7] = [
+    "abac",
+    "annotation",
+    "annotations",
+    "lambdaArn",
+    "metadataConfiguration",
+    "renameObject",
+    "replication-metrics",
+];
 
 /// A bare parameter that nobody knows is a subresource of later days: passed over, a request for it would
 /// get the bucket or object itself, and one to change it would change or remove that. Only pages that read an
@@ -84,6 +91,23 @@ pub(in crate::s3) fn refuse_headers(headers: &HeaderMap) -> Result<(), Failure> 
     match headers.keys().map(http::HeaderName::as_str).find(is_refused) {
         Some(name) => Err(Failure::not_implemented(&format!("The header {name}"))),
         None => Ok(()),
+    }
+}
+
+/// MinIO reads and lists what is inside a zip where this header says so; passed over, the zip would seem empty.
+pub(super) fn refuse_look_into_zip(
+    method: &Method,
+    target: &Target,
+    headers: &HeaderMap,
+) -> Result<(), Failure> {
+    let is_inside = || {
+        let name = target.key.as_deref().or(target.query.get("prefix").map(str::as_bytes));
+        name.is_some_and(|name| name.windows(5).any(|five| five == b".zip/"))
+    };
+    let is_asked = headers.get("x-minio-extract").is_some_and(|value| value == "true");
+    match is_asked && matches!(*method, Method::GET | Method::HEAD) && is_inside() {
+        true => Err(Failure::not_implemented("Reading inside a zip by x-minio-extract")),
+        false => Ok(()),
     }
 }
 

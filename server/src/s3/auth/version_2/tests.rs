@@ -106,7 +106,7 @@ fn no_parameter_makes_another_request_of_it() {
 #[test]
 fn who_leaves_a_subresource_out_is_told_what_to_do() {
     let names = "attributes encryption intelligent-tiering legal-hold object-lock ownershipControls policyStatus \
-                 publicAccessBlock retention";
+                 publicAccessBlock retention metadataTable";
     for name in names.split(' ') {
         for method in ["GET", "PUT", "DELETE"] {
             let plain = || request(method, "/bucket");
