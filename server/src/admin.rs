@@ -75,6 +75,8 @@ pub enum Question {
     Scanning {
         is_last: bool,
     },
+    /// What each set knows of the bucket of this name.
+    ScanningOf(String),
     /// Has every node restart, or stop; or says only which would.
     Service {
         restarts: bool,
@@ -96,7 +98,7 @@ impl Question {
             Self::DataUsageInfo => &[Action::DataUsageInfo],
             Self::Healing | Self::Walk(_) => &[Action::Heal],
             Self::Pools => &[Action::ServerInfo, Action::Decommission],
-            Self::Scanning { .. } => &[Action::ServerInfo],
+            Self::Scanning { .. } | Self::ScanningOf(_) => &[Action::ServerInfo],
             Self::Service { restarts: true, .. } => &[Action::ServiceRestart],
             Self::Service { restarts: false, .. } => &[Action::ServiceStop],
             Self::Freeze { .. } => &[Action::ServiceFreeze],
@@ -159,6 +161,9 @@ impl<'a> Asked<'a> {
             ("GET", "pools/status") => Self::OfPool,
             ("GET", "datausageinfo") => Self::Known(Question::DataUsageInfo),
             ("GET", "accountinfo") => Self::OfAccount,
+            ("GET", _) if let Some(bucket) = operation.strip_prefix("scanner/status/") => {
+                Self::Known(Question::ScanningOf(bucket.to_owned()))
+            }
             ("GET", "metrics") => Self::OfScanning,
             _ => {
                 let of_settings = settings::Call::of(method, operation).map(Self::OfSettings);
@@ -239,6 +244,11 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
                 let now = self.store.runtime().wall();
                 let message = |sets: &_| scanning::message(places, sets, now, is_last);
                 Ok(self.overview.look(message).to_string())
+            }
+            Question::ScanningOf(bucket) => {
+                self.store.bucket(&bucket).await?;
+                let now = self.store.runtime().wall();
+                Ok(self.overview.look(|sets| scanning::of_bucket(places, sets, now)).to_string())
             }
             Question::Service { restarts, is_dry } => Ok(self.end(restarts, is_dry).to_string()),
             Question::Freeze { is_frozen, is_dry } => {

@@ -14,7 +14,7 @@ const PREFIXES: [&str; 2] = ["BASALT_", "MINIO_"];
 
 /// Names without prefix, and what each says in `--help`; three dots stand for the names of several settings. A variable
 /// that is neither listed here nor a setting's has no effect, and [`Environment::without_effect`] names it.
-pub const VARIABLES: [(&str, &str); 41] = [
+pub const VARIABLES: [(&str, &str); 42] = [
     ("ROOT_USER", "name of the root user, 3 characters or more"),
     ("ROOT_PASSWORD", "its secret, 8 characters or more"),
     ("ROOT_USER_FILE", "a file that holds the name (also looked up in /run/secrets)"),
@@ -26,6 +26,7 @@ pub const VARIABLES: [(&str, &str); 41] = [
     ("USERS_FILE", "a JSON file of users beside root, see docs/authorisation.md"),
     ("IDENTITY_LDAP_…", "sign-in by a directory, see docs/authorisation.md"),
     ("IDENTITY_OPENID_…", "sign-in by OpenID Connect, see docs/authorisation.md"),
+    ("BROWSER", "off lets no browser sign in by OpenID Connect: on"),
     ("ACCESS_KEY", "deprecated form of ROOT_USER"),
     ("SECRET_KEY", "deprecated form of ROOT_PASSWORD"),
     ("ARGS", "directories, in place of those on the command line"),
@@ -59,7 +60,7 @@ pub const VARIABLES: [(&str, &str); 41] = [
 ];
 
 /// Variables that unit files and images set and that have nothing to tell a server: no warning.
-const OF_THE_LAUNCHER: [&str; 5] = ["OPTS", "UPDATE", "CI_CD", "OPERATOR_VERSION", "BROWSER"];
+const OF_THE_LAUNCHER: [&str; 4] = ["OPTS", "UPDATE", "CI_CD", "OPERATOR_VERSION"];
 
 /// A value and the variable that gave it, for messages.
 #[derive(Clone, PartialEq, Eq, Debug)]

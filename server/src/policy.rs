@@ -19,7 +19,7 @@ pub use builtin::BUILTIN;
 pub use document::{Effect, Home, POLICY_BYTES_MAX};
 pub use json::Json;
 pub use key::{Fact, Facts, Key, Kind, Name};
-pub use principal::{Caller, is_user_name};
+pub use principal::{Caller, USER_NAMES, is_user_name};
 pub use written::{combined, written};
 
 use document::Statement;
@@ -95,6 +95,12 @@ impl Policy {
         }
     }
 
+    /// Whether it allows something with all that MinIO takes to go with that.
+    fn allows_as_minio(&self, question: &Question<'_>) -> bool {
+        self.statements.iter().all(|one| one.is_read_as_by_minio)
+            && self.verdict(question) == Verdict::Allowed
+    }
+
     /// Whether an answer may depend on the tags that an object has.
     pub fn uses_existing_tags(&self) -> bool {
         self.statements.iter().any(|statement| {
@@ -126,7 +132,7 @@ impl Statement {
         let is_among = |patterns: &[pattern::Pattern]| {
             let has = |path: &str| patterns.iter().any(|one| one.matches(path, question.facts));
             let may_end_in_slash =
-                self.buckets_end_in_slash && matches!(question.resource, Resource::Bucket(_));
+                self.is_read_as_by_minio && matches!(question.resource, Resource::Bucket(_));
             (has(path) || (may_end_in_slash && has(&format!("{path}/")))) != self.not_resources
         };
         let is_there = match (question.action.scope(), question.resource) {
@@ -145,11 +151,25 @@ pub fn decide<'a>(
     policies: impl IntoIterator<Item = &'a Policy>,
     question: &Question<'_>,
 ) -> Verdict {
+    decide_part(policies, question, None)
+}
+
+/// As [`decide`], where what is asked may be a part of a `whole` that MinIO alone asks about, as tags are of an upload:
+/// the policy of an identity allows it with that. A denial of the part holds.
+pub fn decide_part<'a>(
+    policies: impl IntoIterator<Item = &'a Policy>,
+    question: &Question<'_>,
+    whole: Option<Action>,
+) -> Verdict {
+    let whole = whole.map(|action| Question { action, ..*question });
     let mut verdict = Verdict::Silent;
     for policy in policies {
         match policy.verdict(question) {
             Verdict::Denied => return Verdict::Denied,
             Verdict::Allowed => verdict = Verdict::Allowed,
+            Verdict::Silent if whole.is_some_and(|whole| policy.allows_as_minio(&whole)) => {
+                verdict = Verdict::Allowed
+            }
             Verdict::Silent => {}
         }
     }

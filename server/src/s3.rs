@@ -91,7 +91,7 @@ pub use location::PublicUrl;
 pub use monitoring::{Health, HealthAnswer, MetricsPage};
 pub use origins::Origins;
 pub use tally::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Rejection};
-pub(crate) use target::decode;
+pub(crate) use target::{decode, encoded};
 pub use watch::Patience;
 
 /// The first path segment of what monitoring asks; no bucket can have this name.

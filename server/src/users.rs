@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::environment::Environment;
-use crate::policy::{Home, Json, Policy, is_user_name};
+use crate::policy::{Home, Json, Policy, USER_NAMES, is_user_name};
 use crate::refusal::Refusal;
 
 const SECRET_CHARACTERS_MIN: usize = 8;
@@ -82,7 +82,7 @@ fn user(value: Json) -> Result<User, String> {
     }
     let name = name
         .filter(|name| is_user_name(name))
-        .ok_or("its name must be 3 to 128 letters, digits and any of + = . @ _ -")?;
+        .ok_or_else(|| format!("its name must be {USER_NAMES}"))?;
     let secret = secret
         .filter(|secret| secret.chars().count() >= SECRET_CHARACTERS_MIN)
         .ok_or_else(|| format!("its secret must have {SECRET_CHARACTERS_MIN} characters"))?;

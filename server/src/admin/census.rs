@@ -1,57 +1,68 @@
-//! What buckets have, for those who must be answered while a set is away: then what was counted last stands for it.
+//! What buckets have, for those who must be answered while a set is away: the others are counted as they are, and that one
+//! as it was counted last, or not at all.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use basalt_engine::seam::{Runtime, WallMs};
+use basalt_engine::units::Incarnation;
 use basalt_engine::usage::Usage;
 use basalt_net::mailbox::Mailbox;
+use futures_util::future::{join, join_all};
 
-use crate::object::{Bucket, Error, Store};
+use crate::object::{Bucket, Error, Result, Store};
 
-#[derive(Clone, Default)]
+type Usages = BTreeMap<Incarnation, Usage>;
+
 pub struct Known {
     pub used: Vec<(Bucket, Usage)>,
-    /// `None`: never, and the figures are zero.
+    /// Of the oldest count in the figures. `None`: there is none, and they are zero.
     pub counted_at: Option<WallMs>,
-    /// Why the figures are not those of the moment.
+    /// Why the figures are not whole, or not those of the moment.
     pub hindrance: Option<Error>,
 }
 
-/// The last whole count, on one core. Clones share it.
+/// The last count of each set, on one core. Clones share it.
 #[derive(Clone, Default)]
-pub struct Census(Rc<RefCell<Known>>);
+pub struct Census(Rc<RefCell<Last>>);
+
+#[derive(Default)]
+struct Last {
+    buckets: Vec<Bucket>,
+    sets: BTreeMap<usize, (WallMs, Usages)>,
+}
 
 impl Census {
     pub async fn take<M: Mailbox, R: Runtime>(&self, store: &Store<M, R>) -> Known {
-        match store.used_buckets().await {
-            Ok(used) => {
-                let known =
-                    Known { used, counted_at: Some(store.runtime().wall()), hindrance: None };
-                self.0.replace(known.clone());
-                known
-            }
-            Err(error) => {
-                let mut known = Known { hindrance: Some(error), ..self.0.borrow().clone() };
-                if let Ok(buckets) = store.buckets().await {
-                    known.hold_to(buckets);
-                }
-                known
+        let sets = join_all(store.sets().map(|set| store.usage_of_set(set)));
+        let (buckets, sets) = join(store.buckets(), sets).await;
+        self.sum(buckets, sets, store.runtime().wall())
+    }
+
+    pub(super) fn sum(
+        &self,
+        buckets: Result<Vec<Bucket>>,
+        sets: Vec<Result<Usages>>,
+        now: WallMs,
+    ) -> Known {
+        let (mut last, mut hindrance) = (self.0.borrow_mut(), None);
+        match buckets {
+            Ok(buckets) => last.buckets = buckets,
+            Err(error) => hindrance = Some(error),
+        }
+        for (set, told) in sets.into_iter().enumerate() {
+            match told {
+                Ok(usages) => drop(last.sets.insert(set, (now, usages))),
+                Err(error) => hindrance = Some(error),
             }
         }
-    }
-}
-
-impl Known {
-    /// These are the buckets that there are now.
-    pub(super) fn hold_to(&mut self, buckets: Vec<Bucket>) {
-        let usages: BTreeMap<_, _> =
-            self.used.iter().map(|(bucket, usage)| (bucket.incarnation, *usage)).collect();
-        let used = |bucket: Bucket| {
-            let usage = usages.get(&bucket.incarnation).copied().unwrap_or_default();
-            (bucket, usage)
+        let used = |bucket: &Bucket| {
+            let parts =
+                last.sets.values().filter_map(|(_, usages)| usages.get(&bucket.incarnation));
+            (bucket.clone(), parts.fold(Usage::default(), |sum, part| sum.plus(*part)))
         };
-        self.used = buckets.into_iter().map(used).collect();
+        let counted_at = last.sets.values().map(|(at, _)| at.0).min().map(WallMs);
+        Known { used: last.buckets.iter().map(used).collect(), counted_at, hindrance }
     }
 }

@@ -35,3 +35,20 @@ pub(super) fn message(places: &Places, sets: &[SetState], now: WallMs, is_last: 
         "final": is_last,
     })
 }
+
+/// The same for every bucket: drives count what it has while it changes, and are verified whole.
+pub(super) fn of_bucket(places: &Places, sets: &[SetState], now: WallMs) -> Value {
+    let told = sets.iter().map(|set| {
+        let (pool, id) = places.pool_of(set.set);
+        json!({
+            "Pool": pool,
+            "Set": id,
+            "Cycle": 0,
+            "Ongoing": set.works.iter().any(|(_, work)| work.scrub.done < work.scrub.all),
+            "LastUpdate": if set.voting > 0 { precise(now.0) } else { NEVER.to_owned() },
+            "LastStarted": NEVER,
+            "Completed": null,
+        })
+    });
+    told.collect()
+}

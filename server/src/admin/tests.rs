@@ -1,5 +1,5 @@
 use basalt_engine::seam::WallMs;
-use basalt_engine::units::{DeploymentId, Incarnation};
+use basalt_engine::units::{DeploymentId, Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::Description;
@@ -181,11 +181,34 @@ fn a_pool_is_named_by_its_argument_or_its_number() {
 }
 
 #[test]
-fn a_bucket_that_was_made_anew_has_nothing_of_an_earlier_count() {
-    let (counted, _) = used().remove(0);
-    let mut known = census::Known { used: used()[..1].to_vec(), ..census::Known::default() };
-    for (incarnation, bytes) in [(1, 700), (2, 0)] {
-        known.hold_to(vec![Bucket { incarnation: Incarnation(incarnation), ..counted.clone() }]);
-        assert_eq!(usage::message(&sets(), &known)["bucketsSizes"], json!({"full": bytes}));
+fn sets_that_answer_are_counted_while_another_is_away() {
+    let ((bucket, usage), census) = (used().remove(0), Census::default());
+    let away = object::Error::Unavailable { set: SetIndex(1), action: "count", short_by: 1 };
+    let told = |bytes: Option<u64>| match bytes {
+        Some(bytes) => Ok([(Incarnation(1), Usage { bytes, ..usage })].into()),
+        None => Err(away.clone()),
+    };
+    for (now, incarnation, sets, bytes, counted_at) in [
+        (1, 1, [Some(1), None], 1, 1),
+        (2, 1, [Some(2), Some(10)], 12, 2),
+        (3, 1, [Some(3), None], 13, 2),
+        // A bucket that was made anew has nothing of an earlier count.
+        (4, 2, [Some(3), None], 0, 2),
+    ] {
+        let buckets = vec![Bucket { incarnation: Incarnation(incarnation), ..bucket.clone() }];
+        let known = census.sum(Ok(buckets), sets.map(told).into(), WallMs(now));
+        assert_eq!((known.used[0].1.bytes, known.counted_at), (bytes, Some(WallMs(counted_at))));
+        assert_eq!(known.hindrance.is_some(), sets.contains(&None));
     }
+}
+
+#[test]
+fn a_bucket_is_up_to_date_on_the_sets_that_answer() {
+    let asked = Asked::of("GET", "/minio/admin/v3/scanner/status/lake");
+    assert_eq!(asked, Asked::Known(Question::ScanningOf("lake".to_owned())));
+    let sets = [set(0, 4, &[0, 2], &[]), set(2, 4, &[], &[])];
+    let told = scanning::of_bucket(&places(2), &sets, WallMs(1000));
+    assert_eq!(told[0]["LastUpdate"], crate::s3::precise(1000));
+    assert_eq!(told[1]["LastUpdate"], usage::NEVER);
+    assert_eq!((&told[1]["Pool"], &told[1]["Set"]), (&json!(1), &json!(1)));
 }

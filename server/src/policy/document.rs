@@ -51,8 +51,8 @@ pub(super) struct Statement {
     pub(super) actions: BTreeSet<Action>,
     /// Of S3.
     pub(super) resources: Vec<Pattern>,
-    /// A bucket is among them also where its name with a slash behind it is.
-    pub(super) buckets_end_in_slash: bool,
+    /// See [`Home::User`]. A bucket is among them also where its name with a slash behind it is.
+    pub(super) is_read_as_by_minio: bool,
     pub(super) master_keys: Vec<Pattern>,
     /// Everything but these.
     pub(super) not_resources: bool,
@@ -207,7 +207,7 @@ impl Statement {
             principals,
             actions,
             resources,
-            buckets_end_in_slash: home == Home::User,
+            is_read_as_by_minio: home == Home::User,
             master_keys,
             not_resources,
             conditions,

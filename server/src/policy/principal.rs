@@ -23,11 +23,18 @@ impl Caller {
     }
 }
 
-/// Names that users can have. No colon, slash, star or comma: they stand in ARNs, credentials and
-/// resources.
+/// What [`is_user_name`] takes, for messages.
+pub const USER_NAMES: &str = "3 to 128 bytes of letters, digits, characters beyond ASCII and any of + = . @ _ - : ! # % & ' ( ) ^ | ~";
+
+/// Names that users can have, compared byte for byte. No slash, which would put one's home folder into another's; no comma
+/// or blank, which end a credential; nothing that is a wildcard or a variable in a policy.
 pub fn is_user_name(name: &str) -> bool {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+=.@_-".contains(&byte);
-    (3..=128).contains(&name.len()) && name.bytes().all(plain)
+    let fits = |one: char| match one.is_ascii() {
+        true => one.is_ascii_alphanumeric() || "+=.@_-:!#%&'()^|~".contains(one),
+        // The last stands for bytes that were no text.
+        false => !one.is_control() && !one.is_whitespace() && one != char::REPLACEMENT_CHARACTER,
+    };
+    (3..=128).contains(&name.len()) && name.chars().all(fits)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +116,8 @@ fn named(text: &str) -> Result<Named, String> {
     if is_account(text) {
         return if text == ACCOUNT { Err(invalid()) } else { Ok(Named::Elsewhere) };
     }
-    if is_user_name(text) {
+    // An ARN that is miswritten is not taken for a name.
+    if is_user_name(text) && !text.contains(':') {
         return Ok(Named::User(text.to_owned()));
     }
     let fields: Vec<&str> = text.splitn(6, ':').collect();

@@ -172,7 +172,8 @@ enum Kind<'a> {
 impl<'a> Kind<'a> {
     fn of(head: &Head<'a>) -> Self {
         let mut headers = head.headers.get_all(http::header::AUTHORIZATION).iter();
-        let header = headers.next().map(|value| value.to_str().unwrap_or_default());
+        let header =
+            headers.next().map(|value| std::str::from_utf8(value.as_bytes()).unwrap_or_default());
         // Without regard to case: a signature that is written oddly is not one that is not there.
         let query_has = |names: &[&str]| {
             let is_one = |name: &str| names.iter().any(|one| one.eq_ignore_ascii_case(name));
@@ -244,6 +245,9 @@ impl Gate {
             Kind::Anonymous => anonymous(head),
             Kind::HeaderV2(_) | Kind::QueryV2 if !self.takes_version_2 => Err(version_2()),
             Kind::HeaderV2(fields) => self.header_2(head, fields, now_ms),
+            Kind::QueryV2 if head.headers.contains_key(super::deletion::FORCE) => {
+                Err(denied("A link of version 2 cannot sign x-minio-force-delete; use version 4."))
+            }
             Kind::QueryV2 => self.presigned_2(head, now_ms),
             Kind::PostForm => Err(denied("A form is authorized by its fields alone.")),
             Kind::Unknown(value) => Err(unknown_kind(value)),

@@ -25,9 +25,11 @@ const KEYS_MAX: usize = 1000;
 /// Keys that are decided about before others get their turn.
 const DECISIONS_AT_ONCE: usize = 32;
 
+pub(super) const FORCE: &str = "x-minio-force-delete";
+
 /// Whether all is to go that the bucket has, or the folder that is named: so MinIO's clients ask for it.
 pub(super) fn is_forced(headers: &HeaderMap) -> Result<bool, Failure> {
-    let Some(value) = headers.get("x-minio-force-delete") else { return Ok(false) };
+    let Some(value) = headers.get(FORCE) else { return Ok(false) };
     match value.as_bytes() {
         b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True" => Ok(true),
         b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False" => Ok(false),

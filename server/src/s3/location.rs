@@ -33,15 +33,24 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if let Some(url) = &self.inner.public_url.0 {
             return format!("{url}/{bucket}/{path}");
         }
+        let origin = self.origin_asked(headers);
+        match self.inner.domains.bucket(headers) {
+            Some(_) => format!("{origin}/{path}"),
+            None => format!("{origin}/{bucket}/{path}"),
+        }
+    }
+
+    pub(super) fn public_url(&self) -> Option<&str> {
+        self.inner.public_url.0.as_deref()
+    }
+
+    /// Scheme and host, as the client wrote them.
+    pub(super) fn origin_asked(&self, headers: &HeaderMap) -> String {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         // A proxy that ends TLS says how it was asked.
         let forwarded = text("x-forwarded-proto").filter(|name| matches!(*name, "http" | "https"));
         let scheme = forwarded.unwrap_or(self.inner.scheme);
-        let host = text(HOST.as_str()).unwrap_or_default();
-        match self.inner.domains.bucket(headers) {
-            Some(_) => format!("{scheme}://{host}/{path}"),
-            None => format!("{scheme}://{host}/{bucket}/{path}"),
-        }
+        format!("{scheme}://{}", text(HOST.as_str()).unwrap_or_default())
     }
 }
 

@@ -72,6 +72,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let request = headers;
         let mut headers = headers_of(&form)?;
         refuse_headers(&headers)?;
+        if form.get("x-minio-fanout-list").is_some() {
+            return Err(Failure::not_implemented("The field x-minio-fanout-list"));
+        }
         for name in [REFERER, USER_AGENT] {
             // No field speaks of these; policies ask about them.
             for value in request.get_all(&name) {

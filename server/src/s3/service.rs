@@ -23,6 +23,7 @@ use super::operation::{FORM, Operation};
 use super::request::Request;
 use super::tally::Flight;
 use super::target::Target;
+use super::token_service::browser::Step;
 use super::watch::Watch;
 use super::{Server, attributes, auth, date, origins, token_service};
 use crate::trace::secrets;
@@ -56,6 +57,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let is_administration = self.is_administration(&uri, &parts.headers);
         let is_for_token =
             hosted.is_none() && token_service::is_meant(&method, &uri, &parts.headers);
+        let is_sign_in = hosted.is_none() && Step::of(&method, &uri).is_some();
         let now_ms = self.inner.runtime.wall().0;
         let arrival = Arrival { peer, is_secure: self.inner.scheme == "https", now_ms };
         let bucket = hosted.clone();
@@ -86,6 +88,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             match is_administration {
                 true => self.administrators_refusal(&failure, uri.path(), &request_id),
+                false if is_sign_in => token_service::pages::refusal(&failure),
                 false if is_for_token => token_service::refusal(&failure, &request_id),
                 false => self.refusal(&failure, uri.path(), &request_id),
             }
@@ -103,7 +106,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             watch.leaves_rest();
         }
         self.complete_headers(&mut answer, &request_id);
-        if let Some(page) = page {
+        // What goes by a cookie is open to no other page.
+        if let Some(page) = page.filter(|_| !is_sign_in) {
             self.open_to_page(&mut answer, &page).await;
         }
         answer.body_mut().ends_request_of(Rc::clone(watch));
@@ -163,6 +167,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             && let Some(question) = Question::of(method, uri)
         {
             return self.tell(question, &headers, arrival).await;
+        }
+        if let Some(step) = Step::of(method, uri).filter(|_| hosted.is_none()) {
+            return self.sign_in_browser(step, uri, &headers, arrival).await;
         }
         if *method == Method::OPTIONS {
             let page = origins::Page::of(method, uri, &headers, &self.inner.domains);

@@ -157,6 +157,13 @@ pub(super) fn encode_into(bytes: &[u8], keep_slash: bool, out: &mut Vec<u8>) {
     }
 }
 
+/// A text as the value of a parameter.
+pub(crate) fn encoded(text: &str) -> String {
+    let mut out = Vec::with_capacity(text.len());
+    encode_into(text.as_bytes(), false, &mut out);
+    String::from_utf8(out).expect("ASCII")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -248,6 +248,12 @@ impl TestRequest {
         self.without("x-amz-content-sha256").sign_with(&sha256_hex(body))
     }
 
+    /// As `curl -T` before version 8.
+    #[must_use]
+    pub(super) fn sign_as_curl(self) -> Self {
+        self.sign_unsaid(b"").with("user-agent", "curl/7.88.1")
+    }
+
     /// Signs every header that is there now.
     #[must_use]
     pub(super) fn sign(self) -> Self {

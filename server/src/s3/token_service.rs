@@ -1,7 +1,10 @@
 //! Temporary credentials, as clients ask AWS's token service (STS) for them: a form that is sent to `/`. Whoever signs it
-//! gets them for itself; [`guests`] are let in by what an identity provider says of them.
+//! gets them for itself; [`guests`] are let in by what an identity provider says of them, a [`browser`] by being
+//! sent to one.
 
+pub(super) mod browser;
 mod guests;
+pub(super) mod pages;
 
 use std::time::Duration;
 

@@ -85,6 +85,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 None if token_service::is_meant(method, uri, headers) => {
                     return of(Service::Tokens, "AssumeRole".to_owned());
                 }
+                None if let Some(step) = token_service::browser::Step::of(method, uri) => {
+                    return of(Service::Tokens, format!("SignIn{step:?}"));
+                }
                 None => {}
             }
         }

@@ -1,5 +1,6 @@
 //! Providers of OpenID Connect: their settings, and who comes with a token of theirs.
 
+mod code_flow;
 mod issuer;
 mod key;
 mod token;
@@ -16,10 +17,12 @@ use sha2::{Digest, Sha256};
 
 use super::{Error, Guest, Said, Source, is_on, misconfigured};
 use crate::environment::Environment;
+use crate::identity::Secret;
 use crate::outgoing::Runner;
 use crate::policy::{Key, Kind};
 use crate::refusal::Refusal;
 use crate::settings::{Section, Stored, subsystem};
+pub use code_flow::{Attempt, Brought, Client};
 use issuer::Issuers;
 use token::{Claims, Doubt, Expected};
 
@@ -35,6 +38,7 @@ pub struct Provider {
     client_id: String,
     pub grants: Grants,
     asks_userinfo: bool,
+    pub client: Client,
 }
 
 /// What decides about the policies of whoever comes from a provider.
@@ -52,6 +56,8 @@ pub struct Shown<'a> {
     pub token: &'a str,
     /// Lets its bearer read claims that the token does not have.
     pub access_token: Option<&'a str>,
+    /// What the token has to repeat, where this server began the sign-in.
+    pub nonce: Option<&'a str>,
 }
 
 impl From<Doubt> for Error {
@@ -133,8 +139,18 @@ impl Provider {
             }
         };
         let asks_userinfo = get("claim_userinfo").map_or(Ok(false), |text| switch(&text))?;
+        let client = Client {
+            is_offered: environment
+                .get("BROWSER")
+                .is_none_or(|variable| is_on(variable.value) == Ok(true)),
+            title: get("display_name").unwrap_or_else(|| section.name()),
+            redirect_uri: get("redirect_uri"),
+            follows_host: get("redirect_uri_dynamic").is_some_and(|text| is_on(&text) == Ok(true)),
+            secret: get("client_secret").map(Secret::new),
+            scopes: code_flow::scopes(get("scopes").as_deref()),
+        };
         let name = name.to_owned();
-        Ok(Some(Self { name, config_url, client_id, grants, asks_userinfo }))
+        Ok(Some(Self { name, config_url, client_id, grants, asks_userinfo, client }))
     }
 
     pub fn role_arn(&self) -> Option<&str> {
@@ -190,6 +206,12 @@ impl<R: Runtime> Verifier<R> {
         let (name, client_id) = (&issuer.name, &provider.client_id);
         let expected = Expected { issuer: name, client_id, now_ms };
         let (subject, ends) = token::check(&claims, &expected)?;
+        if shown
+            .nonce
+            .is_some_and(|nonce| claims.get("nonce").and_then(Value::as_str) != Some(nonce))
+        {
+            return Err(Doubt::Nonce.into());
+        }
         let subject = subject.to_owned();
         if provider.asks_userinfo {
             let missing = || Error::Refused("the WebIdentityAccessToken is missing".to_owned());

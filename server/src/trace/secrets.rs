@@ -22,6 +22,8 @@ const WORDS: [&str; 11] = [
     "signature",
     "token",
 ];
+/// Parameters by which a browser signs in.
+const OF_SIGN_IN: [&str; 3] = ["code", "nonce", "state"];
 
 fn speaks_of_secrets(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
@@ -70,6 +72,7 @@ pub fn query(raw: &str) -> String {
     let pairs = raw.split('&').map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let is_open = match (decode(name, true), decode(value, true)) {
+            (Some(name), _) if OF_SIGN_IN.contains(&&*name) => false,
             (Some(name), Some(value)) => !speaks_of_secrets(&name) && !is_secret_link(&value),
             _ => false,
         };
@@ -158,6 +161,7 @@ mod tests {
                 "LDAPPassword=x&WebIdentityToken=y",
                 "LDAPPassword=*REDACTED*&WebIdentityToken=*REDACTED*",
             ),
+            ("code=x&state=y&nonce=z", "code=*REDACTED*&state=*REDACTED*&nonce=*REDACTED*"),
             ("a%zz=x", "a%zz=*REDACTED*"),
             ("link=%2Fkey%3FX-Amz-Signature%3Dx", "link=*REDACTED*"),
             ("prefix=tokens/", "prefix=tokens/"),

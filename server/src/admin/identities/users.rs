@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::{Context, Result, parse, status, status_text};
 use crate::admin::refusal::{Reason, Refusal};
 use crate::identity::{AccessKey, Secret, Sessions, User};
-use crate::policy::is_user_name;
+use crate::policy::{USER_NAMES, is_user_name};
 use crate::s3::iso;
 
 const SECRET_CHARACTERS_MIN: usize = 8;
@@ -41,7 +41,7 @@ pub(super) fn check_access_key(name: &str) -> Result<(), Refusal> {
     match is_user_name(name) {
         true => Ok(()),
         false => {
-            let what = "it has up to 128 letters, digits and any of + = . @ _ -";
+            let what = format!("it has {USER_NAMES}");
             Err(Refusal::because(Reason::AccessKeyInvalid, what))
         }
     }

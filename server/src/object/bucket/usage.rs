@@ -29,15 +29,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let buckets = self.buckets().await?;
         let mut usages = BTreeMap::<Incarnation, Usage>::new();
         for set in self.sets() {
-            let (mut after, mut more) = (None, true);
-            while more {
-                let page;
-                (page, more) = self.told_of_usage(set, after, PAGE_BUCKETS).await?;
-                after = page.last().map(|(bucket, _)| *bucket);
-                for (bucket, usage) in page {
-                    let sum = usages.entry(bucket).or_default();
-                    *sum = sum.plus(usage);
-                }
+            for (bucket, usage) in self.usage_of_set(set).await? {
+                let sum = usages.entry(bucket).or_default();
+                *sum = sum.plus(usage);
             }
         }
         let used = |bucket: Bucket| {
@@ -45,6 +39,19 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             (bucket, usage)
         };
         Ok(buckets.into_iter().map(used).collect())
+    }
+
+    /// How much one set has of each bucket.
+    pub async fn usage_of_set(&self, set: SetIndex) -> Result<BTreeMap<Incarnation, Usage>> {
+        let (mut usages, mut after) = (BTreeMap::new(), None);
+        loop {
+            let (page, more) = self.told_of_usage(set, after, PAGE_BUCKETS).await?;
+            after = page.last().map(|(bucket, _)| *bucket);
+            usages.extend(page);
+            if !more {
+                return Ok(usages);
+            }
+        }
     }
 
     /// How much one bucket has, on all sets.

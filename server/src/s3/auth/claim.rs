@@ -9,6 +9,7 @@ use http::HeaderMap;
 
 use super::denied;
 use crate::s3::date;
+use crate::s3::deletion::FORCE;
 use crate::s3::error::{Code, Failure};
 use crate::s3::sigv4::{self, Scope};
 use crate::s3::target::Query;
@@ -186,7 +187,9 @@ pub(super) fn check_signed_headers(headers: &HeaderMap, names: &[&str]) -> Resul
     let is_signed = |name: &str| names.binary_search(&name).is_ok();
     let must_be_signed =
         std::iter::once("host").chain(headers.keys().map(http::HeaderName::as_str));
-    let is_open = |name: &&str| (*name == "host" || name.starts_with("x-amz-")) && !is_signed(name);
+    let is_open = |name: &&str| {
+        (["host", FORCE].contains(name) || name.starts_with("x-amz-")) && !is_signed(name)
+    };
     let open: BTreeSet<&str> = must_be_signed.filter(is_open).collect();
     if open.is_empty() {
         return Ok(());

@@ -19,7 +19,7 @@ use super::{Authenticated, Identity, Payload, denied};
 use crate::identity::Rights;
 use crate::object::{Error, Tags};
 use crate::policy::{
-    Action, Caller, Fact, Facts, Home, Key, Name, Policy, Question, Resource, Verdict, decide,
+    Action, Caller, Fact, Facts, Home, Key, Name, Policy, Question, Resource, Verdict, decide_part,
 };
 use crate::s3::Server;
 use crate::s3::bucket_policy::POLICY;
@@ -165,16 +165,23 @@ impl Asker {
     }
 
     fn decide(&self, question: &Question<'_>, bucket: Option<&str>) -> bool {
-        self.verdict(question, bucket) == Verdict::Allowed
+        self.verdict(question, bucket, None) == Verdict::Allowed
     }
 
-    fn verdict(&self, question: &Question<'_>, bucket: Option<&str>) -> Verdict {
+    fn verdict(
+        &self,
+        question: &Question<'_>,
+        bucket: Option<&str>,
+        whole: Option<Action>,
+    ) -> Verdict {
         let own = match self.has_all_rights() {
             true => Verdict::Allowed,
-            false => decide(self.policies(bucket), question),
+            false => decide_part(self.policies(bucket), question, whole),
         };
         match self.bounds() {
-            Some(bounds) if decide([bounds], question) != Verdict::Allowed => Verdict::Denied,
+            Some(bounds) if decide_part([bounds], question, whole) != Verdict::Allowed => {
+                Verdict::Denied
+            }
             _ => own,
         }
     }
@@ -191,7 +198,7 @@ impl Asker {
             facts.set(Key::Named(*name), fact.clone());
         }
         let question = Question { caller: &self.caller, action, resource, facts: &facts };
-        self.verdict(&question, None)
+        self.verdict(&question, None, None)
     }
 
     /// The policies that have a say in a bucket.
@@ -224,7 +231,7 @@ impl Asker {
             resource: need.resource(),
             facts: &facts,
         };
-        match self.decide(&question, need.bucket()) {
+        match self.verdict(&question, need.bucket(), need.whole) == Verdict::Allowed {
             true => Ok(()),
             false => {
                 let why = format!("Access denied: {} is not allowed here.", need.action);

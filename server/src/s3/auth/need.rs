@@ -17,6 +17,8 @@ pub(in crate::s3) struct Need {
     bucket: Option<String>,
     key: Option<String>,
     pub(super) version: Option<String>,
+    /// What it is needed as a part of.
+    pub(super) whole: Option<Action>,
 }
 
 /// When it is known what an operation needs.
@@ -30,7 +32,7 @@ pub(in crate::s3) enum Needs {
 
 impl Need {
     pub(in crate::s3) fn of_service(action: Action) -> Self {
-        Self { action, bucket: None, key: None, version: None }
+        Self { action, bucket: None, key: None, version: None, whole: None }
     }
 
     pub(in crate::s3) fn of_bucket(action: Action, bucket: &str) -> Self {
@@ -52,6 +54,13 @@ impl Need {
     ) -> Self {
         let action = if version.is_some() { of_version } else { plain };
         Self { version: version.map(str::to_owned), ..Self::of_object(action, bucket, key) }
+    }
+
+    fn of_tags_written(bucket: &str, key: &[u8]) -> Self {
+        Self {
+            whole: Some(Action::PutObject),
+            ..Self::of_object(Action::PutObjectTagging, bucket, key)
+        }
     }
 
     pub(super) fn bucket(&self) -> Option<&str> {
@@ -147,11 +156,7 @@ impl Needs {
 }
 
 fn writing(request: &Request, with_tags: bool) -> Vec<Need> {
-    let need = |action| Need::of_object(action, request.bucket(), request.key());
-    let mut needs = vec![need(Action::PutObject)];
-    if with_tags {
-        needs.push(need(Action::PutObjectTagging));
-    }
+    let mut needs = putting(request.bucket(), request.key(), with_tags);
     needs.extend(comparing(request));
     needs
 }
@@ -183,8 +188,11 @@ fn copying(request: &Request) -> Result<Vec<Need>, Failure> {
 
 /// What a copy needs beside, where its source turns out to have tags that it takes along.
 pub(in crate::s3) fn of_copied_tags(request: &Request) -> [Need; 2] {
-    let puts = Need::of_object(Action::PutObjectTagging, request.bucket(), request.key());
-    [read(request.origin(), GET_TAGS), puts]
+    let whole = Some(read(request.origin(), GET).action);
+    [
+        Need { whole, ..read(request.origin(), GET_TAGS) },
+        Need::of_tags_written(request.bucket(), request.key()),
+    ]
 }
 
 fn read(origin: &Origin, actions: [Action; 2]) -> Need {
@@ -195,7 +203,7 @@ fn read(origin: &Origin, actions: [Action; 2]) -> Need {
 pub(in crate::s3) fn putting(bucket: &str, key: &[u8], with_tags: bool) -> Vec<Need> {
     let mut needs = vec![Need::of_object(Action::PutObject, bucket, key)];
     if with_tags {
-        needs.push(Need::of_object(Action::PutObjectTagging, bucket, key));
+        needs.push(Need::of_tags_written(bucket, key));
     }
     needs
 }

@@ -1,10 +1,12 @@
 //! Signatures of version 4 that come without `x-amz-content-sha256`, as those of curl before version 8.
 //!
-//! They cover the hash of the body; with `curl -T`, that of no body, whatever is sent. The latter binds nothing, and is
-//! taken for what it is: an upload with `UNSIGNED-PAYLOAD`, which policies see as such. Only the bytes of objects and
-//! parts may come so, never a document that says what is to be done.
+//! They cover the hash of the body; with `curl -T`, that of no body, whatever is sent. The latter is taken as an upload
+//! with `UNSIGNED-PAYLOAD`, which policies see as such, and only where nothing tells it from what that curl sends: a
+//! signature that was meant for an empty body is the same one.
 
-use super::{Authenticated, Gate, Head, Payload, Purpose};
+use http::header::USER_AGENT;
+
+use super::{Authenticated, Gate, Head, Payload, Purpose, header_fields};
 use crate::s3::error::{Code, Failure};
 use crate::s3::operation::Operation;
 use crate::s3::sigv4::UNSIGNED_PAYLOAD;
@@ -33,7 +35,7 @@ impl Gate {
             Some(outcome) => return outcome,
             None => Failure::new(Code::InvalidRequest, TOO_LONG),
         };
-        if purpose != Purpose::Objects || !is_upload(head) {
+        if purpose != Purpose::Objects || !is_file_of_curl(head, fields) {
             return Err(refusal);
         }
         match over(OF_NO_BODY) {
@@ -48,11 +50,23 @@ impl Gate {
     }
 }
 
-fn is_upload(head: &Head<'_>) -> bool {
-    let operation = || Operation::of(&http::Method::PUT, head.target, head.headers);
-    head.method == "PUT"
+/// One whole object: no part, tarball or document, and no folder, behind whose name curl would put that of its file.
+fn is_file_of_curl(head: &Head<'_>, fields: &str) -> bool {
+    // Anybody can say so: it keeps faults of other clients from going unnoticed, and keeps nobody out.
+    let is_curl =
+        head.headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"curl/7."));
+    // curl signs the first two, and those that its user gives. Any other may say that there is no body.
+    let is_plain = |name: &str| {
+        matches!(name, "host" | "x-amz-date" | "content-type" | "x-amz-security-token")
+            || name.starts_with("x-amz-meta-")
+    };
+    is_curl
+        && head.method == "PUT"
+        && head.target.query.iter().next().is_none()
+        && head.target.key.as_ref().is_some_and(|key| !key.ends_with(b"/"))
+        && header_fields(fields).is_ok_and(|[_, names, _]| names.split(';').all(is_plain))
         && matches!(
-            operation(),
-            Ok(Operation::PutObject | Operation::PutPart | Operation::PutTarball)
+            Operation::of(&http::Method::PUT, head.target, head.headers),
+            Ok(Operation::PutObject)
         )
 }

@@ -151,7 +151,7 @@ fn the_hash_of_a_body_need_not_be_said() {
     let get = TestRequest::new("GET", "/bucket/key", "").sign_unsaid(b"");
     assert_eq!(world.send(&get, b"").text(), "data");
     // What is sent must be what was signed.
-    for signed in [b"dato".as_slice(), b"data "] {
+    for signed in [b"dato".as_slice(), b"data ", b""] {
         let answer = world.send(&put().sign_unsaid(signed), b"data");
         refused(&answer, 403, "SignatureDoesNotMatch");
         assert!(answer.element("Reason").contains("UNSIGNED-PAYLOAD"), "{answer:?}");
@@ -171,8 +171,8 @@ fn an_upload_whose_body_was_left_out_is_an_unsigned_one() {
     let world = world();
     let put = |path| TestRequest::new("PUT", path, "");
     for data in [vec![1; 4], vec![2; 100_000]] {
-        assert_eq!(world.send(&put("/bucket/key").sign_unsaid(b""), &data).status, 200);
-        let stranger = put("/bucket/key").by((ACCESS, "wrong")).sign_unsaid(b"");
+        assert_eq!(world.send(&put("/bucket/key").sign_as_curl(), &data).status, 200);
+        let stranger = put("/bucket/key").by((ACCESS, "wrong")).sign_as_curl();
         assert!(matches!(world.send(&stranger, &data[1..]).status, 400 | 403));
         assert!(world.ask("GET", "/bucket/key", &[], b"").body == data);
     }
@@ -181,17 +181,69 @@ fn an_upload_whose_body_was_left_out_is_an_unsigned_one() {
     for (path, query) in [
         ("/bucket", "policy"),
         ("/bucket/key", "tagging"),
+        ("/bucket/key", "partNumber=1&uploadId=1"),
+        ("/bucket/folder/", ""),
         ("/minio/admin/v3/add-canned-policy", "name=a"),
     ] {
         let mut document = put(path);
         document.query = query.to_owned();
-        assert_eq!(world.send(&document.sign_unsaid(b""), policy).status, 403, "{path}");
+        assert_eq!(world.send(&document.sign_as_curl(), policy).status, 403, "{path}");
     }
     assert_eq!(world.ask("PUT", "/bucket?policy", &[], policy).status, 204);
-    let by_alice =
-        |signed: &[u8]| world.send(&put("/bucket/key").by(ALICE).sign_unsaid(signed), b"data");
-    assert_eq!(by_alice(b"data").status, 200);
-    refused(&by_alice(b""), 403, "AccessDenied");
+    let by_alice = || put("/bucket/key").by(ALICE);
+    assert_eq!(world.send(&by_alice().sign_unsaid(b"data"), b"data").status, 200);
+    refused(&world.send(&by_alice().sign_as_curl(), b"data"), 403, "AccessDenied");
+}
+
+#[test]
+fn a_signed_body_is_not_exchanged_in_the_name_of_curl() {
+    let world = world();
+    let put = || TestRequest::new("PUT", "/bucket/key", &crate::s3::testing::sha256_hex(b""));
+    for signed in [
+        put().sign().without("x-amz-content-sha256"),
+        put().sign_unsaid(b"dato"),
+        put().with("x-amz-meta-snowball-auto-extract", "true").sign_unsaid(b""),
+        put().with("amz-sdk-request", "attempt=1").sign_unsaid(b""),
+    ] {
+        assert_eq!(world.send(&signed.with("user-agent", "curl/7.88.1"), b"data").status, 403);
+    }
+}
+
+#[test]
+fn what_a_replica_is_to_keep_of_its_source_is_refused() {
+    let world = world();
+    assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
+    for header in [
+        ("x-minio-source-mtime", "2020-01-01T00:00:00Z"),
+        ("x-minio-source-etag", "abc"),
+        ("x-minio-source-deletemarker", "true"),
+        ("x-minio-source-replication-check", "true"),
+    ] {
+        for (method, target) in
+            [("PUT", "/bucket/key"), ("POST", "/bucket/key?uploads"), ("DELETE", "/bucket/key")]
+        {
+            refused(&world.ask(method, target, &[header], b""), 501, "NotImplemented");
+        }
+    }
+    let from_here = [("x-minio-source-proxy-request", "false")];
+    assert_eq!(world.ask("GET", "/bucket/key", &from_here, b"").text(), "data");
+}
+
+#[test]
+fn a_link_that_deletes_one_object_forces_nothing() {
+    let world = world();
+    assert_eq!(world.ask("PUT", "/bucket/a/key", &[], b"data").status, 200);
+    let delete = || TestRequest::new("DELETE", "/bucket/a", "UNSIGNED-PAYLOAD");
+    let soon = crate::s3::testing::NOW_MS / 1000 + 600;
+    for signed in [delete().presign("600"), delete().presign_2(soon), delete().sign()] {
+        assert_eq!(world.send(&signed, b"").status, 204);
+        refused(
+            &world.send(&signed.with("x-minio-force-delete", "true"), b""),
+            403,
+            "AccessDenied",
+        );
+    }
+    assert_eq!(world.ask("GET", "/bucket/a/key", &[], b"").status, 200);
 }
 
 #[test]

@@ -174,7 +174,7 @@ fn a_condition_is_weighed_again_at_the_end() {
 fn neither_length_nor_hash_need_be_said() {
     let (world, data) = (world(), bytes(200_000));
     let pipe =
-        stream_signed(&world, TestRequest::new("PUT", "/bucket/key", "").sign_unsaid(b""), &data);
+        stream_signed(&world, TestRequest::new("PUT", "/bucket/key", "").sign_as_curl(), &data);
     pipe.send(b"0\r\n\r\n");
     assert_eq!(world.end(pipe).header("etag"), etag(&data));
 }

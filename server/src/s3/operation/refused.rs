@@ -35,7 +35,7 @@ const PARAMETERS: [&str; 22] = [
 ];
 
 /// Headers that ask for more than is there; a star stands for any end.
-const HEADERS_NOT_IMPLEMENTED: [&str; 7] = [
+const HEADERS_NOT_IMPLEMENTED: [&str; 11] = [
     "x-amz-copy-source-server*",
     "x-amz-grant-*",
     "x-amz-if-match-*",
@@ -43,6 +43,10 @@ const HEADERS_NOT_IMPLEMENTED: [&str; 7] = [
     "x-amz-rename-source*",
     "x-amz-server-side-encryption*",
     "x-amz-write-offset-bytes",
+    "x-minio-source-deletemarker",
+    "x-minio-source-etag",
+    "x-minio-source-mtime",
+    "x-minio-source-replication-*",
 ];
 /// Not implemented, with a value or without.
 const LATER_SUBRESOURCES: [&str; 7] = [

@@ -1,6 +1,7 @@
 //! A provider of identities by OpenID Connect, on the network of a test.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use aws_lc_rs::rand::SystemRandom;
@@ -9,10 +10,12 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
 use super::NOW_MS;
 use super::world::World;
 use crate::outgoing::{Errand, Response};
+use crate::s3::target::{Query, Target};
 
 pub(crate) const CONFIG_URL: &str = "https://idp.test/.well-known/openid-configuration";
 pub(crate) const CLIENT: &str = "basalt";
@@ -30,6 +33,8 @@ struct State {
     is_away: Cell<bool>,
     /// What it says of the bearer of any access token.
     userinfo: RefCell<Value>,
+    /// Those that are not redeemed yet, each with what was asked for and its token.
+    codes: RefCell<BTreeMap<String, (Query, String)>>,
 }
 
 pub(crate) struct Signing {
@@ -61,6 +66,10 @@ pub(crate) fn unsigned(header: &Value, claims: &Value) -> String {
     format!("{header}.{claims}")
 }
 
+fn fields(form: &str) -> Query {
+    Target::parse("/", Some(form)).expect("a form").query
+}
+
 impl Provider {
     pub(crate) fn new(world: &World) -> Self {
         let provider = Self(Rc::new(State {
@@ -68,6 +77,7 @@ impl Provider {
             fetched: Cell::new(0),
             is_away: Cell::new(false),
             userinfo: RefCell::new(Value::Null),
+            codes: RefCell::default(),
         }));
         let answering = provider.clone();
         world.connect_to(move |errand| answering.answer(errand));
@@ -84,7 +94,10 @@ impl Provider {
                 "issuer": "https://idp.test",
                 "jwks_uri": "https://idp.test/keys",
                 "userinfo_endpoint": "https://idp.test/userinfo",
+                "authorization_endpoint": "https://idp.test/authorize?tenant=a",
+                "token_endpoint": "https://idp.test/token",
             }),
+            "/token" => self.redeem(errand),
             "/keys" => {
                 state.fetched.set(state.fetched.get() + 1);
                 let of_others = json!({"kty": "oct", "kid": "secret", "k": "c2VjcmV0"});
@@ -97,7 +110,48 @@ impl Provider {
             _ => return None,
         };
         let body = document.to_string().into();
-        Some(Response { status: StatusCode::OK, headers: HeaderMap::new(), body })
+        let status =
+            if document["error"].is_null() { StatusCode::OK } else { StatusCode::BAD_REQUEST };
+        Some(Response { status, headers: HeaderMap::new(), body })
+    }
+
+    /// Code and state for a browser that was sent to this address; its token has these changes.
+    pub(crate) fn authorize(&self, address: &str, changes: &Value) -> (String, String) {
+        let asked =
+            fields(address.strip_prefix("https://idp.test/authorize?tenant=a&").expect("its own"));
+        assert_eq!(asked.get("code_challenge_method"), Some("S256"));
+        let mut changes = changes.clone();
+        changes
+            .as_object_mut()
+            .expect("an object")
+            .entry("nonce")
+            .or_insert(asked.get("nonce").into());
+        let (code, state) =
+            (crate::identity::random_text(20), asked.get("state").expect("a state").to_owned());
+        self.0.codes.borrow_mut().insert(code.clone(), (asked, self.token(&changes)));
+        (code, state)
+    }
+
+    fn redeem(&self, errand: &Errand) -> Value {
+        let form = fields(std::str::from_utf8(&errand.body).expect("text"));
+        let is_client = match errand.headers.get("authorization") {
+            // basalt:hidden
+            Some(basic) => basic == "Basic YmFzYWx0OmhpZGRlbg==",
+            None => form.get("client_id") == Some("public"),
+        };
+        let challenge =
+            BASE64.encode(Sha256::digest(form.get("code_verifier").expect("a verifier")));
+        let fits = |asked: &Query| {
+            asked.get("code_challenge") == Some(&*challenge)
+                && asked.get("redirect_uri") == form.get("redirect_uri")
+        };
+        match self.0.codes.borrow_mut().remove(form.get("code").expect("a code")) {
+            _ if !is_client => json!({"error": "invalid_client"}),
+            Some((asked, token)) if fits(&asked) => {
+                json!({"id_token": token, "access_token": "access"})
+            }
+            _ => json!({"error": "invalid_grant"}),
+        }
     }
 
     /// What it usually claims, after these changes; `null` takes a claim away.

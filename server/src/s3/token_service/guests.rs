@@ -51,6 +51,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let shown = Shown {
             token: token.ok_or_else(|| invalid("The WebIdentityToken is missing."))?,
             access_token: form.filled("WebIdentityAccessToken"),
+            nonce: None,
         };
         let (guest, ends_ms) = self.inner.verifier.guest(provider, shown, now_ms).await?;
         // No longer than the provider vouches for it.
@@ -88,7 +89,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     /// Whoever has no policy at all is told so here, and not by each request.
-    async fn make_for(
+    pub(super) async fn make_for(
         &self,
         guest: &Guest,
         seconds: u64,

@@ -12,7 +12,7 @@ use basalt_engine::seam::{Moment, Runtime};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared};
-use http::header::{ACCEPT, AUTHORIZATION, HeaderValue};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::uri::{Scheme, Uri};
 use http::{HeaderMap, Method, StatusCode};
 use serde_json::Value;
@@ -36,6 +36,14 @@ pub(super) struct Issuer {
     pub(super) name: String,
     pub(super) keys: Vec<Key>,
     userinfo: Option<Uri>,
+    /// Where browsers sign in, or why nowhere: providers for machines have no such place.
+    pub(super) authorization: Result<Uri, String>,
+    /// Where codes are redeemed, likewise.
+    tokens: Result<Uri, String>,
+    /// It takes a client's secret there, and not in a header.
+    pub(super) takes_secret_in_form: bool,
+    /// It tells its name with each code.
+    pub(super) names_itself: bool,
 }
 
 type Answer = Result<Rc<Issuer>, String>;
@@ -83,6 +91,30 @@ impl<R: Runtime> Issuers<R> {
         fetched.answer.await
     }
 
+    /// The tokens that the provider gives for a code; `None` where it does not take that.
+    pub(super) async fn redeem(
+        &self,
+        issuer: &Issuer,
+        form: String,
+        authorization: Option<HeaderValue>,
+    ) -> Result<Option<Value>, String> {
+        let at = issuer.tokens.clone()?;
+        let mut errand =
+            Errand { method: Method::POST, body: form.into(), ..errand(&at, authorization) };
+        errand
+            .headers
+            .insert(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
+        let answer = (self.runner)(errand).await.map_err(|error| error.to_string())?;
+        let told: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        match (answer.status, told["error"].as_str()) {
+            (StatusCode::OK, None) => Ok(Some(told)),
+            (_, Some("invalid_grant" | "invalid_request")) => Ok(None),
+            (status, _) => Err(format!(
+                "{at}: it answers {status} to a code; check client_id and client_secret"
+            )),
+        }
+    }
+
     /// What the provider says of whoever has this access token.
     pub(super) async fn userinfo(&self, issuer: &Issuer, token: &str) -> Result<Claims, String> {
         let at = issuer.userinfo.clone().ok_or("it has no userinfo_endpoint")?;
@@ -102,11 +134,23 @@ async fn fetch(runner: Runner, at: Uri) -> Answer {
     let name = text("issuer").filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| format!("{at}: the document names no issuer"))?.to_owned();
     let named = |name: &str| text(name).map(|text| address(name, text, &at)).transpose();
-    let keys = named("jwks_uri")?.ok_or_else(|| format!("{at}: the document has no jwks_uri"))?;
+    let needed =
+        |name: &str| named(name)?.ok_or_else(|| format!("{at}: the document has no {name}"));
+    let keys = needed("jwks_uri")?;
     let userinfo = named("userinfo_endpoint")?;
     let set = document(&runner, keys.clone(), None).await?;
     let keys = Key::all(&set).ok_or_else(|| format!("{keys}: it is no set of JSON web keys"))?;
-    Ok(Rc::new(Issuer { name, keys, userinfo }))
+    let methods = described["token_endpoint_auth_methods_supported"].as_array();
+    let takes = |method: &str| methods.is_some_and(|all| all.iter().any(|one| one == method));
+    Ok(Rc::new(Issuer {
+        name,
+        keys,
+        userinfo,
+        authorization: needed("authorization_endpoint"),
+        tokens: needed("token_endpoint"),
+        takes_secret_in_form: takes("client_secret_post") && !takes("client_secret_basic"),
+        names_itself: described["authorization_response_iss_parameter_supported"] == true,
+    }))
 }
 
 /// What is asked over HTTPS names no address where somebody else could answer.
@@ -121,19 +165,22 @@ fn address(name: &str, text: &str, by: &Uri) -> Result<Uri, String> {
     parsed.filter(is_good).ok_or_else(wrong)
 }
 
-async fn document(runner: &Runner, at: Uri, bearer: Option<HeaderValue>) -> Result<Value, String> {
+fn errand(at: &Uri, authorization: Option<HeaderValue>) -> Errand {
     let mut headers = HeaderMap::new();
     headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
-    headers.extend(bearer.map(|bearer| (AUTHORIZATION, bearer)));
-    let errand = Errand {
+    headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
+    Errand {
         method: Method::GET,
         to: at.clone(),
         headers,
         body: Bytes::new(),
         answer_bytes_max: DOCUMENT_BYTES_MAX,
         patience: PATIENCE,
-    };
-    let answer = runner(errand).await.map_err(|error| error.to_string())?;
+    }
+}
+
+async fn document(runner: &Runner, at: Uri, bearer: Option<HeaderValue>) -> Result<Value, String> {
+    let answer = runner(errand(&at, bearer)).await.map_err(|error| error.to_string())?;
     if answer.status != StatusCode::OK {
         return Err(format!("{at}: it answers {}", answer.status));
     }

@@ -121,6 +121,18 @@ fn spoiled_keys_verify_nothing() {
 }
 
 #[test]
+fn browsers_can_be_kept_out() {
+    for (value, is_offered) in [("on", true), ("off", false)] {
+        let environment = Environment::of(&[
+            ("MINIO_IDENTITY_OPENID_CONFIG_URL", "https://idp/x"),
+            ("MINIO_IDENTITY_OPENID_CLIENT_ID", "a"),
+            ("MINIO_BROWSER", value),
+        ]);
+        assert_eq!(providers(&environment).expect("good")[0].client.is_offered, is_offered);
+    }
+}
+
+#[test]
 fn what_cannot_be_meant_is_refused() {
     let decide = |pairs: &[(&str, &str)]| {
         let named: Vec<(String, &str)> = pairs

@@ -38,6 +38,8 @@ pub(super) enum Doubt {
     Subject,
     #[error("it is no token of somebody who signs in")]
     Purpose,
+    #[error("its nonce is not that of this sign-in")]
+    Nonce,
 }
 
 /// The claims of a token that one of `keys` has signed. They are still to be checked.

@@ -1,5 +1,6 @@
-"""People who sign in by OpenID Connect: a provider of its own package, and boto3 and minio-py that show its tokens."""
+"""People who sign in by OpenID Connect: a provider of its own package, a browser, and SDKs that show its tokens."""
 import json
+import re
 from urllib.parse import parse_qs, quote, urlsplit
 
 import boto3
@@ -60,6 +61,18 @@ def assume(token):
             "aws_session_token": made["SessionToken"]}
 
 
+def visit(change=lambda address: address):
+    """A browser goes to the provider: the address that it is sent back to, and its cookie."""
+    sent = pool.request("GET", f"{ENDPOINT}/minio/sign-in?provider={BUCKET[-8:]}", redirect=False)
+    assert sent.status == 303, sent.data
+    back = pool.request("POST", change(sent.headers["location"]), fields={"sub": "carol"}, redirect=False)
+    return back.headers["location"], sent.headers["set-cookie"].split(";")[0]
+
+
+def page(address, cookie):
+    return pool.request("GET", address, headers={"Cookie": cookie}).data.decode()
+
+
 with oidc_provider_mock.run_server_in_thread() as server:
     PROVIDER = f"http://localhost:{server.server_port}"
 
@@ -92,6 +105,27 @@ with oidc_provider_mock.run_server_in_thread() as server:
                 assert error.response["Error"]["Code"] == "InvalidParameterValue", error
                 continue
             raise AssertionError(f"{token} lets somebody in")
+
+    def a_browser_signs_in():
+        client = pool.request("POST", f"{PROVIDER}/oauth2/clients", json={
+            "redirect_uris": [f"{ENDPOINT}/oauth_callback"]}).json()
+        admin.config_set(SECTION, {name: client[name] for name in ("client_id", "client_secret")})
+        pool.request("PUT", f"{PROVIDER}/users/carol", json={"policy": "readwrite"})
+        shown = page(*visit())
+        made = {name.lower(): value for name, value in re.findall(r"export (\w+)=(\S+)", shown)}
+        assert len(made) == 3 and may_list(**made), shown
+
+    def nonce_state_and_code_are_good_once():
+        def refused(shown, words):
+            assert words in shown and "AWS_" not in shown, shown
+
+        refused(page(*visit(lambda address: address.replace("nonce=", "nonce=x"))), "nonce")
+        refused(page(*visit(lambda address: address.replace("state=", "state=x"))), "another browser")
+        (address, cookie), (_, other) = visit(), visit()
+        refused(page(address, other), "another browser")
+        assert "AWS_" in page(address, cookie)
+        refused(page(address, cookie), "not again")
         admin.config_reset(SECTION)
 
-    run(boto3_signs_in, minio_py_signs_in, strangers_do_not)
+    run(boto3_signs_in, minio_py_signs_in, strangers_do_not, a_browser_signs_in,
+        nonce_state_and_code_are_good_once)

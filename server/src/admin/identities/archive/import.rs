@@ -122,6 +122,17 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
             Ok(Some(expires_ms)) if expires_ms <= context.now_ms => {
                 told.skipped.entry("serviceAccounts").or_default().push(name.as_str().into());
             }
+            // Root has its user's name here, and it would be root's.
+            _ if context.identities.is_root(&entry.parent)
+                && documents.users.contains_key(&entry.parent) =>
+            {
+                told.note(
+                    "serviceAccounts",
+                    name,
+                    name.as_str().into(),
+                    Err(Reason::Reserved.into()),
+                )?;
+            }
             expires => good.push((name, entry, expires)),
         }
     }

@@ -1,5 +1,7 @@
 //! Administration of identities as clients do it, and what it must never let through.
 
+mod moved;
+
 use serde_json::{Value, json};
 
 use crate::admin::sealed;

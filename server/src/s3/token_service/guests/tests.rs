@@ -1,5 +1,6 @@
 //! People who sign in by a provider of OpenID Connect, and those who must not.
 
+mod browser;
 mod directory;
 
 use std::time::Duration;

@@ -1,0 +1,81 @@
+//! Users and policies that come from MinIO do here what they did there, and no more.
+
+use super::*;
+use crate::s3::testing::TestRequest;
+use crate::s3::{Credentials, encoded};
+
+fn moved(from: &World, root: Signer) -> (World, Value) {
+    let (new, archive) = (filled(), answer(from, root, ("GET", "export-iam"), b"").body);
+    let told = send(&new, ROOT, ("PUT", "import-iam-v2"), &archive).document;
+    (new, told)
+}
+
+#[test]
+fn names_have_colons_and_letters_of_any_script() {
+    let (old, names) = (world(), ["team:ann", "jürgen", "山田", "o'neil"]);
+    for name in names {
+        add_user(&old, ROOT, (encoded(name).leak(), ANN.1)).is_done();
+        attach(&old, ROOT, ("user", name), "readonly").is_done();
+    }
+    for name in ["ann/x", "uid=a,dc=b", "an*", "${a}", "a b", "ann\u{a0}", "ann\u{9b}"] {
+        add_user(&old, ROOT, (encoded(name).leak(), ANN.1)).is(400, "XMinioAdminInvalidAccessKey");
+    }
+    let (new, _) = moved(&old, ROOT);
+    for name in names {
+        let get = || TestRequest::new("GET", "/bucket/key", "UNSIGNED-PAYLOAD").by((name, ANN.1));
+        for signed in [get().sign(), get().sign_2()] {
+            assert_eq!(new.send(&signed, b"").text(), "data", "{name}");
+        }
+        let policy = json!({"Statement": {
+            "Effect": "Deny", "Principal": {"AWS": format!("arn:aws:iam:::user/{name}")}, "Action": "s3:*", "Resource": "*",
+        }});
+        assert_eq!(
+            new.ask("PUT", "/bucket?policy", &[], policy.to_string().as_bytes()).status,
+            204
+        );
+        is(read(&new, (name, ANN.1)), DENIED);
+    }
+    is(read(&new, ("team", ANN.1)), NOBODY);
+}
+
+#[test]
+fn keys_of_a_user_with_the_name_of_the_new_root_do_not_become_roots() {
+    let old =
+        World::set_up(1, false, |settings| settings.credentials = Credentials::new(BEN.0, BEN.1));
+    add_user(&old, BEN, (ACCESS, "of-a-mere-user")).is_done();
+    add_key(&old, BEN, ANN, &json!({"targetUser": ACCESS})).is_done();
+    let (new, told) = moved(&old, BEN);
+    assert!(told["failed"]["serviceAccounts"][0].is_object(), "{told}");
+    is(read(&new, ANN), NOBODY);
+}
+
+#[test]
+fn tags_go_with_an_upload_unless_they_are_denied() {
+    let world = world();
+    let said = |effect, action| json!({"Effect": effect, "Action": action, "Resource": "arn:aws:s3:::bucket/*"});
+    let (puts, gets) = (said("Allow", "s3:PutObject"), said("Allow", "s3:GetObject"));
+    add_policy(&world, "own", &json!([puts, gets]));
+    add_user(&world, ROOT, ANN).is_done();
+    attach(&world, ROOT, ("user", "ann"), "own").is_done();
+    let bounds = json!({"policy": {"Version": "2012-10-17", "Statement": [puts]}});
+    add_key(&world, ANN, BEN, &bounds).is_done();
+    let tries = |signer| {
+        [
+            ("PUT", "/bucket/key", ("x-amz-tagging", "a=b")),
+            ("POST", "/bucket/key?uploads", ("x-amz-tagging", "a=b")),
+            ("PUT", "/bucket/copy", ("x-amz-copy-source", "bucket/key")),
+        ]
+        .map(|(method, target, header)| world.ask_as(signer, method, target, &[header], b"").status)
+    };
+    assert_eq!([ANN, BEN].map(tries), [[200; 3], [200, 200, 403]]);
+    let none = b"<Tagging><TagSet/></Tagging>";
+    assert_eq!(world.ask_as(ANN, "PUT", "/bucket/key?tagging", &[], none).status, 403);
+    assert_eq!(world.ask_as(ANN, "GET", "/bucket/key?tagging", &[], b"").status, 403);
+    add_policy(&world, "own", &json!([puts, gets, said("Deny", "s3:PutObjectTagging")]));
+    assert_eq!([ANN, BEN].map(tries), [[403; 3]; 2]);
+    // What a bucket allows is read as by S3.
+    add_policy(&world, "own", &json!([gets]));
+    let policy = br#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": "*"}}"#;
+    assert_eq!(world.ask("PUT", "/bucket?policy", &[], policy).status, 204);
+    assert_eq!(tries(ANN), [403; 3]);
+}

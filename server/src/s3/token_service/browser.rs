@@ -1,0 +1,151 @@
+//! The two requests by which a browser signs in at a provider of OpenID Connect and gets temporary credentials.
+//!
+//! Any node answers either: what lies between them is a cookie that is sealed with the deployment's key. It lets nobody
+//! in by itself, and no other request goes by it.
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use http::header::{COOKIE, SET_COOKIE};
+use http::{HeaderMap, Method, Uri};
+
+use super::{SECONDS_MAX, Wanted, invalid, pages};
+use crate::identity::{Keys, Secret};
+use crate::s3::Server;
+use crate::s3::answer::{self, Answer};
+use crate::s3::auth::Arrival;
+use crate::s3::error::{Code, Failure};
+use crate::s3::target::{Query, Target};
+use crate::sign_in::openid::{Attempt, Brought, Client, Provider};
+
+pub(super) const BEGINNING: &str = "/minio/sign-in";
+/// As with MinIO. No bucket can have this name.
+const RETURN: &str = "/oauth_callback";
+/// Of the cookie, and what its value is sealed for.
+const NAME: &str = "basalt-sign-in";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::s3) enum Step {
+    Beginning,
+    Return,
+}
+
+impl Step {
+    pub(in crate::s3) fn of(method: &Method, uri: &Uri) -> Option<Self> {
+        match (method, uri.path()) {
+            (&Method::GET, BEGINNING) => Some(Self::Beginning),
+            (&Method::GET, RETURN) => Some(Self::Return),
+            _ => None,
+        }
+    }
+}
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    pub(in crate::s3) async fn sign_in_browser(
+        &self,
+        step: Step,
+        uri: &Uri,
+        headers: &HeaderMap,
+        arrival: Arrival,
+    ) -> Result<Answer<M, R>, Failure> {
+        // Objects may be pages of this very origin, whose scripts could read what they fetch.
+        if headers.get("sec-fetch-dest").is_some_and(|to| to != "document") {
+            let text =
+                "Open this address in a window of its own; scripts and frames cannot sign in.";
+            return Err(Failure::new(Code::AccessDenied, text));
+        }
+        let query = Target::parse("/", uri.query())?.query;
+        let providers = self.inner.identities.providers().await?;
+        let offered: Vec<&Provider> =
+            providers.openid.iter().filter(|one| one.client.is_offered).collect();
+        match (step, query.get("provider"), &offered[..]) {
+            (_, _, []) => Err(invalid("No identity provider is set up for browsers here.")),
+            (Step::Return, _, _) => self.take_back(&offered, &query, headers, arrival).await,
+            (Step::Beginning, None, [only]) => self.send_to(only, headers, arrival.now_ms).await,
+            (Step::Beginning, None, _) => Ok(pages::choice(&offered)),
+            (Step::Beginning, Some(name), _) => {
+                let named = offered.iter().find(|one| one.name == name);
+                let named = named.ok_or_else(|| invalid("No identity provider has this name."))?;
+                self.send_to(named, headers, arrival.now_ms).await
+            }
+        }
+    }
+
+    async fn send_to(
+        &self,
+        provider: &Provider,
+        headers: &HeaderMap,
+        now_ms: u64,
+    ) -> Result<Answer<M, R>, Failure> {
+        let back = self.way_back(&provider.client, headers);
+        let secure = if back.starts_with("https:") { "; Secure" } else { "" };
+        let attempt = Attempt::new(provider, back, now_ms);
+        let mut answer = pages::redirect(&self.inner.verifier.way_there(provider, &attempt).await?);
+        let attempt = Secret::new(serde_json::to_string(&attempt).expect("texts and a number"));
+        let sealed = self.inner.identities.keys().await?.seal(NAME, &attempt);
+        answer::set(
+            &mut answer,
+            SET_COOKIE,
+            &(cookie(&sealed, Attempt::GOOD_FOR.as_secs()) + secure),
+        );
+        Ok(answer)
+    }
+
+    /// A provider sends browsers to those addresses alone that it was told, whichever host a request names.
+    fn way_back(&self, client: &Client, headers: &HeaderMap) -> String {
+        match (&client.redirect_uri, self.public_url()) {
+            (Some(uri), _) => uri.clone(),
+            (None, Some(url)) if !client.follows_host => format!("{url}{RETURN}"),
+            (None, _) => self.origin_asked(headers) + RETURN,
+        }
+    }
+
+    async fn take_back(
+        &self,
+        offered: &[&Provider],
+        query: &Query,
+        headers: &HeaderMap,
+        arrival: Arrival,
+    ) -> Result<Answer<M, R>, Failure> {
+        let (keys, now_ms) = (self.inner.identities.keys().await?, arrival.now_ms);
+        let state = query.get("state").unwrap_or_default();
+        let attempt = attempts(headers, &keys).find(|one| one.awaits(state, now_ms)).ok_or_else(|| {
+            let text = "This sign-in is over, or was begun in another browser or at another address than this one.";
+            Failure::new(Code::AccessDenied, text)
+        })?;
+        let provider = offered.iter().find(|one| attempt.is_with(one));
+        let provider =
+            provider.ok_or_else(|| invalid("The identity provider is not set up any more."))?;
+        if let Some(error) = query.get("error") {
+            let text = format!("The identity provider has refused the sign-in: {error:.64}.");
+            return Err(Failure::new(Code::AccessDenied, text));
+        }
+        let code = query
+            .filled("code")
+            .ok_or_else(|| invalid("The identity provider has sent no code."))?;
+        let brought = Brought { code, issuer: query.get("iss") };
+        let (guest, ends_ms) =
+            self.inner.verifier.guest_by_code(provider, &attempt, brought, now_ms).await?;
+        // The provider has taken its time.
+        let seconds = ends_ms.saturating_sub(self.inner.runtime.wall().0) / 1000;
+        let wanted = Wanted { seconds: None, policy: None };
+        let made = self.make_for(&guest, seconds.min(SECONDS_MAX), &wanted, arrival).await?;
+        let mut answer = pages::credentials(&guest, &made);
+        answer::set(&mut answer, SET_COOKIE, &cookie("", 0));
+        Ok(answer)
+    }
+}
+
+/// Not `Strict`: the browser comes back from another site.
+fn cookie(value: &str, seconds: u64) -> String {
+    format!("{NAME}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Lax")
+}
+
+/// Those among the cookies, of which others may be no text.
+fn attempts(headers: &HeaderMap, keys: &Keys) -> impl Iterator<Item = Attempt> {
+    let lines = headers.get_all(COOKIE).into_iter();
+    lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';')).filter_map(|pair| {
+        let sealed =
+            std::str::from_utf8(pair).ok()?.trim().strip_prefix(NAME)?.strip_prefix('=')?;
+        serde_json::from_str(keys.open(NAME, sealed)?.reveal()).ok()
+    })
+}

@@ -1,0 +1,73 @@
+//! What a browser is shown while it signs in. No page runs or loads anything, is kept, or stands in a frame; each has an
+//! origin of its own, so that an object that is a page cannot open it and read it.
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use http::StatusCode;
+use http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION, REFERRER_POLICY,
+    X_CONTENT_TYPE_OPTIONS,
+};
+use quick_xml::escape::escape;
+
+use super::browser::BEGINNING;
+use crate::identity::Temporary;
+use crate::s3::answer::{self, Answer};
+use crate::s3::error::Failure;
+use crate::s3::{encoded, iso};
+use crate::sign_in::openid::Provider;
+use crate::sign_in::{Guest, Said};
+
+const CONFINED: &str =
+    "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; sandbox";
+
+pub(super) fn choice<M: Mailbox, R: Runtime>(providers: &[&Provider]) -> Answer<M, R> {
+    let lines = providers.iter().map(|one| {
+        let (name, title) = (encoded(&one.name), escape(&one.client.title));
+        format!("<p><a href=\"?provider={name}\">{title}</a></p>")
+    });
+    page(StatusCode::OK, "Sign in", &lines.collect::<Vec<_>>().join("\n"))
+}
+
+pub(super) fn redirect<M: Mailbox, R: Runtime>(to: &str) -> Answer<M, R> {
+    let mut answer = page(StatusCode::SEE_OTHER, "Sign in", "");
+    answer::set(&mut answer, LOCATION, to);
+    answer
+}
+
+pub(super) fn credentials<M: Mailbox, R: Runtime>(guest: &Guest, made: &Temporary) -> Answer<M, R> {
+    let who = match guest.says.get("jwt:preferred_username").or(guest.says.get("jwt:email")) {
+        Some(Said::Text(name)) => name.as_str(),
+        _ => guest.source.subject(),
+    };
+    let [who, access_key, secret, token] =
+        [who, &made.access_key, made.secret.reveal(), &made.token].map(escape);
+    let content = format!(
+        "<p>These credentials of <b>{who}</b> are good until {}. They are shown this once.</p>\n<pre>\n\
+         export AWS_ACCESS_KEY_ID={access_key}\n\
+         export AWS_SECRET_ACCESS_KEY={secret}\n\
+         export AWS_SESSION_TOKEN={token}\n</pre>",
+        iso(made.expires_ms)
+    );
+    page(StatusCode::OK, "Signed in", &content)
+}
+
+pub(in crate::s3) fn refusal<M: Mailbox, R: Runtime>(failure: &Failure) -> Answer<M, R> {
+    let why = escape(&*failure.message);
+    let content = format!("<p>{why}</p>\n<p><a href=\"{BEGINNING}\">Begin again</a></p>");
+    page(failure.code.status(), "Not signed in", &content)
+}
+
+/// Title and content are HTML.
+fn page<M: Mailbox, R: Runtime>(status: StatusCode, title: &str, content: &str) -> Answer<M, R> {
+    let mut answer = answer::text(format!(
+        "<!DOCTYPE html>\n<html lang=\"en\">\n<title>Basalt: {title}</title>\n<h1>{title}</h1>\n{content}\n</html>\n"
+    ));
+    *answer.status_mut() = status;
+    answer::set(&mut answer, CONTENT_TYPE, "text/html; charset=utf-8");
+    answer::set(&mut answer, CONTENT_SECURITY_POLICY, CONFINED);
+    answer::set(&mut answer, CACHE_CONTROL, "no-store");
+    answer::set(&mut answer, REFERRER_POLICY, "no-referrer");
+    answer::set(&mut answer, X_CONTENT_TYPE_OPTIONS, "nosniff");
+    answer
+}
