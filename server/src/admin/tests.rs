@@ -1,5 +1,5 @@
 use basalt_engine::seam::WallMs;
-use basalt_engine::units::{DeploymentId, Incarnation};
+use basalt_engine::units::{DeploymentId, Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::Description;
@@ -137,7 +137,9 @@ fn storage_is_told_by_node_and_pool() {
 
 #[test]
 fn usage_is_told_by_bucket_and_in_all() {
-    let told = usage::message(&sets(), &used(), WallMs(1_369_353_600_001));
+    let counted_at = Some(WallMs(1_369_353_600_001));
+    let told =
+        usage::message(&sets(), &census::Known { used: used(), counted_at, hindrance: None });
     assert_eq!((&told["bucketsCount"], &told["objectsCount"]), (&json!(2), &json!(4)));
     assert_eq!((&told["capacity"], &told["usedCapacity"]), (&json!(6000), &json!(3600)));
     assert_eq!(told["lastUpdate"], "2013-05-24T00:00:00.000Z");
@@ -159,4 +161,54 @@ fn drives_that_are_verified_are_told_of() {
         (&message["hosts"], &message["final"]),
         (&json!(["n0:9000", "n1:9000"]), &json!(true))
     );
+}
+
+#[test]
+fn a_pool_is_named_by_its_argument_or_its_number() {
+    assert_eq!(Asked::of("GET", "/minio/admin/v3/pools/status"), Asked::OfPool);
+    let places = places(2);
+    let all = pools::message(&places, &sets(), WallMs(0));
+    let named = |pool: &str, by_id: &str| {
+        let pairs = [("pool", pool), ("by-id", by_id)]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        pools::named(&all.to_string(), &call::Parameters::new(pairs))
+    };
+    assert_eq!(named(&places.arguments[1], ""), Ok(all[1].to_string()));
+    assert_eq!(named("1", "true"), Ok(all[1].to_string()));
+    for refused in [named("1", ""), named("2", "true"), named("", "")] {
+        assert!(refused.expect_err("there is none").message.contains(&places.arguments[0]));
+    }
+}
+
+#[test]
+fn sets_that_answer_are_counted_while_another_is_away() {
+    let ((bucket, usage), census) = (used().remove(0), Census::default());
+    let away = object::Error::Unavailable { set: SetIndex(1), action: "count", short_by: 1 };
+    let told = |bytes: Option<u64>| match bytes {
+        Some(bytes) => Ok([(Incarnation(1), Usage { bytes, ..usage })].into()),
+        None => Err(away.clone()),
+    };
+    for (now, incarnation, sets, bytes, counted_at) in [
+        (1, 1, [Some(1), None], 1, 1),
+        (2, 1, [Some(2), Some(10)], 12, 2),
+        (3, 1, [Some(3), None], 13, 2),
+        // A bucket that was made anew has nothing of an earlier count.
+        (4, 2, [Some(3), None], 0, 2),
+    ] {
+        let buckets = vec![Bucket { incarnation: Incarnation(incarnation), ..bucket.clone() }];
+        let known = census.sum(Ok(buckets), sets.map(told).into(), WallMs(now));
+        assert_eq!((known.used[0].1.bytes, known.counted_at), (bytes, Some(WallMs(counted_at))));
+        assert_eq!(known.hindrance.is_some(), sets.contains(&None));
+    }
+}
+
+#[test]
+fn a_bucket_is_up_to_date_on_the_sets_that_answer() {
+    let asked = Asked::of("GET", "/minio/admin/v3/scanner/status/lake");
+    assert_eq!(asked, Asked::Known(Question::ScanningOf("lake".to_owned())));
+    let sets = [set(0, 4, &[0, 2], &[]), set(2, 4, &[], &[])];
+    let told = scanning::of_bucket(&places(2), &sets, WallMs(1000));
+    assert_eq!(told[0]["LastUpdate"], crate::s3::precise(1000));
+    assert_eq!(told[1]["LastUpdate"], usage::NEVER);
+    assert_eq!((&told[1]["Pool"], &told[1]["Set"]), (&json!(1), &json!(1)));
 }

@@ -113,8 +113,8 @@ impl Query {
 }
 
 const PARAMETERS_MAX: usize = 64;
-/// Names that stand there once for each of their values, in questions of administrators.
-const REPEATED: [&str; 4] = ["group", "policy", "user", "users"];
+/// Names that stand there once for each of their values, in questions of administrators and for events.
+const REPEATED: [&str; 6] = ["events", "group", "policy", "user", "userDNs", "users"];
 
 fn malformed(what: &'static str) -> Failure {
     let message = format!("The {what} of the request is not valid percent-encoded UTF-8.");
@@ -155,6 +155,13 @@ pub(super) fn encode_into(bytes: &[u8], keep_slash: bool, out: &mut Vec<u8>) {
             _ => out.extend([b'%', DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]),
         }
     }
+}
+
+/// A text as the value of a parameter.
+pub(crate) fn encoded(text: &str) -> String {
+    let mut out = Vec::with_capacity(text.len());
+    encode_into(text.as_bytes(), false, &mut out);
+    String::from_utf8(out).expect("ASCII")
 }
 
 #[cfg(test)]
