@@ -11,11 +11,13 @@ use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{BlockCount, Epoch, Key, OperationId, PayloadId, Slot};
+use futures_util::StreamExt;
 use futures_util::future::join_all;
 
 use crate::support::{
-    JOURNAL_START, SimDrive, audit, check_run, check_small, digest, format, idle, in_world,
-    inspect, key, list_all, make_former, put_ok, request, settle, stage_run, with_drive,
+    EPOCH, JOURNAL_START, SimDrive, audit, check_run, check_small, digest, format, formatted_disk,
+    idle, in_world, inspect, key, list_all, make_former, put, put_ok, request, settle, stage_run,
+    with_drive,
 };
 
 const JOURNAL: BlockCount = BlockCount(256);
@@ -53,6 +55,18 @@ pub(crate) async fn write(
     });
     join_all(writers).await;
     longest.get()
+}
+
+async fn delete(drive: &Rc<SimDrive>, keys: impl Iterator<Item = u128>) {
+    let one = async |id| {
+        let (name, slot) = (format!("key {id}"), Slot::first(0));
+        let base = Some(Certificate { slot, operation: OperationId(id) });
+        let reply =
+            drive.handle(request(&key(&name), slot.next(), base, Kind::Tombstone, !id)).await;
+        assert!(matches!(reply, Reply::Accepted { .. }), "key {id}: {reply:?}");
+        settle(drive, &name, slot.next(), !id).await;
+    };
+    futures_util::stream::iter(keys).for_each_concurrent(WRITERS as usize, one).await;
 }
 
 /// Memory for the index of a small part of the keys.
@@ -180,12 +194,7 @@ fn a_listing_reads_nothing_of_groups_and_of_what_was_deleted() {
     let grouped = reads_of(ListRequest { delimiter: Some(" ".into()), ..list_all(10) }, 1);
     assert!(grouped <= 4 * runs(), "{grouped} reads");
     opened(&disk, async |drive, runtime| {
-        for id in 1..KEYS {
-            let (name, slot) = (format!("key {id}"), Slot::first(0));
-            let base = Some(Certificate { slot, operation: OperationId(id) });
-            drive.handle(request(&key(&name), slot.next(), base, Kind::Tombstone, KEYS + id)).await;
-            settle(drive, &name, slot.next(), KEYS + id).await;
-        }
+        delete(drive, 1..KEYS).await;
         runtime.sleep(Duration::from_secs(60)).await;
     });
     audit(&disk);
@@ -244,4 +253,29 @@ fn a_drive_stays_in_format_1_until_its_map_has_a_generation_and_takes_less_room_
     assert!((before.0, after.0) == (1, 2) && after.1 * 2 < before.1, "{before:?}, {after:?}");
     audit(&disk);
     assert_eq!(opened(&disk, async |drive, _| list(drive).await.len()) as u128, KEYS - 1);
+}
+
+#[test]
+fn a_drive_that_is_full_of_keys_takes_their_deletion_and_is_empty_afterwards() {
+    let disk = formatted_disk(1);
+    let fill_and_empty = async |drive: &Rc<SimDrive>, runtime: &SimRuntime| {
+        let mut end = 1;
+        while let Reply::Accepted { .. } = put(drive, &format!("key {end}"), end).await {
+            settle(drive, &format!("key {end}"), Slot::first(0), end).await;
+            end += 1;
+        }
+        // No segment is empty before the end.
+        delete(drive, (1..=7).flat_map(|first| (first..end).step_by(7))).await;
+        let keys = (1..end).map(|id| (key(&format!("key {id}")), Slot::first(0).next())).collect();
+        let reply = drive.handle(Request::Purge { epoch: EPOCH, keys }).await;
+        assert!(matches!(reply, Reply::Done), "{reply:?}");
+        runtime.sleep(Duration::from_secs(60)).await;
+        end
+    };
+    let [first, again] = [(); 2].map(|()| opened(&disk, fill_and_empty));
+    assert!(first > 5000 && again * 10 > first * 8, "{first} keys, then {again}");
+    audit(&disk);
+    let segments = inspect(&disk, async |drive| drive.segments());
+    let live: u64 = segments.iter().map(|segment| segment.live_bytes).sum();
+    assert!(live < 300 << 10, "{live} bytes are left");
 }

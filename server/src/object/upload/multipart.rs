@@ -101,7 +101,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let before = store.read_key(names.place.set, &part).await?;
         let operation = OperationId(store.runtime().random_u128());
         let part_number = u16::try_from(number).expect("checked above");
-        let layout = store.layout(operation, names.place, upload.class, size, part_number, &before)?;
+        let layout =
+            store.layout(operation, names.place, upload.class, size, part_number, &before)?;
         let staged = match layout.map(|layout| family::adopt(&names.upload, layout)) {
             Some(layout) => stage::stage(&store, &part, operation, layout, body).await?,
             None => stage::stage_nothing(&store, body).await?,
