@@ -127,6 +127,17 @@ impl State {
         }
     }
 
+    /// To free an index of millions of things takes long: it is done a few at a time.
+    fn forget_index(&mut self, runtime: &impl Runtime) {
+        let empty = opening::index_of(&self.superblock, Runs::default(), 0);
+        let (mut index, clock) = (std::mem::replace(&mut self.index, empty), runtime.clone());
+        runtime.spawn(async move {
+            while index.forget(AT_ONCE) {
+                clock.sleep(Duration::ZERO).await;
+            }
+        });
+    }
+
     /// What the drive says of `key`, and the mutation that has to be durable before it does.
     fn digest(&self, key: &Key) -> (Digest, u64) {
         let (digest, wait_for) = self.index.digest(key);
@@ -166,17 +177,9 @@ impl Attempts {
     }
 }
 
-/// To free an index of millions of keys takes long: it is done a few at a time.
 impl<R: Runtime, S: Storage> Drop for Drive<R, S> {
     fn drop(&mut self) {
-        let State { index, superblock, .. } = self.state.get_mut();
-        let mut index = std::mem::replace(index, opening::index_of(superblock, Runs::default(), 0));
-        let runtime = self.runtime.clone();
-        self.runtime.spawn(async move {
-            while index.forget(AT_ONCE) {
-                runtime.sleep(Duration::ZERO).await;
-            }
-        });
+        self.state.get_mut().forget_index(&self.runtime);
     }
 }
 

@@ -234,10 +234,18 @@ impl Segments {
         self.table.iter().any(|segment| self.is_sparse(segment))
     }
 
-    /// Takes the segments in which least lives, `count` at most, out of those that are filled.
-    pub fn drain_sparse(&mut self, count: usize) -> Vec<Extent> {
+    /// Takes the segments in which least lives, `count` at most, out of those that are filled; none in which
+    /// something `stays`.
+    pub fn drain_sparse(
+        &mut self,
+        count: usize,
+        stays: impl Iterator<Item = Extent>,
+    ) -> Vec<Extent> {
+        let held: BTreeSet<usize> =
+            stays.filter_map(|extent| self.segment_of(extent.start)).collect();
         let mut sparse: Vec<usize> =
             (0..self.table.len()).filter(|&index| self.is_sparse(&self.table[index])).collect();
+        sparse.retain(|index| !held.contains(index));
         sparse.sort_by_key(|&index| self.table[index].live_bytes);
         sparse.truncate(count);
         for &index in &sparse {

@@ -234,7 +234,10 @@ impl Tree {
 
     /// Forgets `count` rows and pages. Says whether there are more. What is left is no tree.
     pub fn forget(&mut self, count: usize) -> bool {
-        self.memtable.forget(count) | self.cache.shrink_to(0, count)
+        let frozen = self.frozen.as_mut().and_then(Rc::get_mut);
+        frozen.is_some_and(|frozen| frozen.forget(count))
+            | self.memtable.forget(count)
+            | self.cache.shrink_to(0, count)
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::{KeyState, SlotState};
 use crate::format::{Fields, MalformedEntry, put_number};
-use crate::record::Record;
+use crate::record::{Kind, Record};
+use crate::request::Certificate;
 use crate::units::{Ballot, Incarnation, Slot};
 
 const ACCEPTED: u8 = 1;
@@ -37,6 +38,15 @@ impl KeyState {
                 out.extend(ballot.proposer.to_le_bytes());
             }
         }
+    }
+
+    /// The head of a state that is nothing but one settled object, as almost all are, without decoding that.
+    #[inline]
+    pub fn settled_object(bytes: &[u8]) -> Option<Certificate> {
+        let mut fields = Fields::of(bytes.strip_prefix(&[ACCEPTED | CERTIFIED | SETTLED])?);
+        let (kind, operation) = Record::skim_compact(&mut fields).ok()?;
+        let slot = Slot { generation: fields.number().ok()?, sequence: fields.number().ok()? };
+        (kind == Kind::Data && fields.is_empty()).then_some(Certificate { slot, operation })
     }
 
     pub fn decode_compact(bucket: Incarnation, bytes: &[u8]) -> Result<Self, MalformedEntry> {

@@ -72,6 +72,9 @@ fn decoders_take_any_bytes() {
     let any_record = |bytes: &[u8]| {
         let Ok(record) = Record::decode(bytes.to_vec().into()) else { return false };
         let bytes = written(|out| record.encode_compact(bucket, out));
+        let mut fields = Fields::of(&bytes);
+        assert_eq!(Record::skim_compact(&mut fields), Ok((record.kind(), record.operation())));
+        assert!(fields.is_empty());
         assert_eq!(Record::decode_compact(bucket, &mut Fields::of(&bytes)), Ok(record));
         true
     };

@@ -142,7 +142,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         frames: &mut Vec<Extent>,
     ) -> Result<ManifestPlace> {
         let checkpoint = self.state.borrow_mut().next_checkpoint();
-        if self.state.borrow().stays_former() {
+        if self.stays_former() {
             return self.write_former(checkpoint, frames).await;
         }
         superblock.format = FORMAT;

@@ -29,6 +29,8 @@ const SEGMENTS_AT_ONCE: usize = 4;
 /// Payloads that are moved before others are looked for, and small ones that are read side by side.
 const MOVED_AT_ONCE: usize = 512;
 const SIDE_BY_SIDE: usize = 16;
+/// Where there are more segments, sparse ones are not looked for with every allocation.
+const SOON_LOOKED_AT: usize = 1024;
 /// Bytes copied between two flushes, about.
 const COPY_BYTES: u64 = 8 << 20;
 /// Compaction begins when fewer than one segment of so many is empty.
@@ -47,6 +49,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let is_due = self.compactions.since(self.runtime.now()) >= RETRY;
         if is_due && self.check_sound().is_ok() && self.is_short() {
             self.start_compaction();
+        } else if is_due && self.state.borrow().segments.count() > SOON_LOOKED_AT {
+            self.compactions.finished_at.set(self.runtime.now());
         }
     }
 
@@ -85,7 +89,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Empties the segments in which least is alive.
     async fn compact_round(self: &Rc<Self>) -> Result<()> {
-        let draining = self.state.borrow_mut().segments.drain_sparse(SEGMENTS_AT_ONCE);
+        let draining = {
+            let State { segments, former, .. } = &mut *self.state.borrow_mut();
+            segments.drain_sparse(
+                SEGMENTS_AT_ONCE,
+                former.iter().flat_map(|former| former.manifest.pages()),
+            )
+        };
         let result = self.drain(&draining).await;
         self.state.borrow_mut().segments.end_drain(&draining);
         self.state.borrow_mut().segments.collect(self.journal.durable_reached());

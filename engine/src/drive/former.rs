@@ -46,6 +46,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.checkpoint().await
     }
 
+    /// Whether the next checkpoint is of format 1. Two indexes are not kept at the cost of refusing objects; but growth
+    /// that has just failed may work in a moment.
+    pub(super) fn stays_former(&self) -> bool {
+        let state = self.state.borrow();
+        let may_have_room = state.segments.free() >= state.put_reserve()
+            || self.growth.recent_failure(self.runtime.now()).is_some();
+        state.former.as_ref().is_some_and(|former| {
+            !former.is_left && former.manifest.pages().count() < PAGES_MAX && may_have_room
+        })
+    }
+
     /// Notes what a run of format 1 has to say of the rows that were frozen.
     pub(super) async fn note_for_former(&self, frozen: &Memtable) {
         let mut turns = turns::on(&self.runtime);
@@ -90,15 +101,6 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 }
 
 impl State {
-    /// Whether the next checkpoint is of format 1. Two indexes are not kept at the cost of refusing objects.
-    pub(super) fn stays_former(&self) -> bool {
-        self.former.as_ref().is_some_and(|former| {
-            !former.is_left
-                && former.manifest.pages().count() < PAGES_MAX
-                && self.segments.free() >= self.put_reserve()
-        })
-    }
-
     fn former_pages(&self) -> Vec<BytesMut> {
         let most = PAGE_BYTES.min(self.segments.segment_length().bytes() / 4) as usize;
         let mut pages: Vec<BytesMut> = Vec::new();

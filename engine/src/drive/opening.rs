@@ -151,12 +151,18 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         assert!(self.damaged().is_some(), "a sound drive goes on writing");
         let lost_page = self.state.borrow().lost_page.clone();
         if let Some(page) = lost_page {
-            return self.reader().read(&page).await.is_ok();
+            // In format 1 the tree is made anew when the drive opens.
+            let is_former = self.state.borrow().former.is_some();
+            return is_former || self.reader().read(&page).await.is_ok();
         }
         let Ok(Some(superblock)) = superblock::open(&*self.storage).await else { return false };
         let memory_bytes = self.state.borrow().index.memory_limit();
         let loaded = Loaded::read(&*self.storage, superblock, memory_bytes, self.reader().turn);
-        loaded.await.is_ok_and(|loaded| loaded.state.into_inner().damage.is_none())
+        loaded.await.is_ok_and(|loaded| {
+            let mut state = loaded.state.into_inner();
+            state.forget_index(&self.runtime);
+            state.damage.is_none()
+        })
     }
 
     async fn begin_life(self: &Rc<Self>) -> Result<()> {

@@ -143,6 +143,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         let mut after = None;
         let mut has_more = is_left_behind(self.id(), self.map().generation, &map);
+        if has_more {
+            self.leave_former_format().await?;
+        }
         while has_more {
             let Reply::Scanned { entries, more } =
                 self.scan(Selection::All, after, u32::MAX).await?

@@ -5,28 +5,34 @@
 //! - It has another id. What it had promised may be forgotten, so no map knows it, and it votes only once it was
 //!   compared with the others.
 //! - Of all that a lost page may have said, nothing is taken over: older runs may say what is not true any more.
-//! - Nothing that can be read is overwritten before the new superblock stands. Where this is cut, the drive is as
-//!   damaged as it was.
+//! - Where not all of the journal could be applied, payloads may have moved since: only those are taken over that are
+//!   read and found sound.
+//! - Nothing that the damaged drive knows of is overwritten before the new superblock stands. Where this is cut or
+//!   given up, the drive is as damaged as it was.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use futures_util::future::join_all;
+
 use super::opening::{Loaded, zero_journal};
 use super::reading::Reader;
+use super::verify::verify_payload;
 use super::{Drive, State};
 use crate::acceptor::KeyState;
-use crate::error::{Error, Result};
+use crate::error::{Class, Error, Result};
 use crate::format::{Entry, MalformedEntry, Stored};
 use crate::index::memory::Needs;
 use crate::index::rows::state_of;
-use crate::index::{Index, Place};
+use crate::index::{Index, Payload};
 use crate::journal::Boundary;
 use crate::seam::{Runtime, Storage};
 use crate::superblock::{self, Superblock};
+use crate::tree::piece::Missing;
 use crate::tree::scan::{Scan, Step};
 use crate::tree::{Row, Table};
 use crate::turns::AT_ONCE;
-use crate::units::{DriveId, Key};
+use crate::units::{DriveId, Key, PayloadId};
 
 /// How far it is, in keys and payloads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,14 +44,35 @@ pub struct Salvaged {
 
 type Decode<V> = fn(&Index, Row<'_>) -> std::result::Result<Option<V>, MalformedEntry>;
 
+/// Payloads that are verified side by side.
+const SIDE_BY_SIDE: usize = 8;
+
+/// The damaged drive.
+struct Old<'a, S, T> {
+    reader: Reader<'a, S, T>,
+    /// Something was lacking when it was opened.
+    may_be_outdated: bool,
+    /// The pages that were passed over.
+    lost: RefCell<Vec<Missing>>,
+}
+
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Makes the drive on `storage`, which nobody has open, into drive `id`. Tells how far it is now and then.
+    /// Whether a second index fits beside the one that is there.
+    pub async fn has_room_for_salvage(&self) -> bool {
+        self.measure_capacity().await;
+        let state = self.state.borrow();
+        state.segments.free().0 > state.index.tree.runs().blocks().0 + state.merge_reserve().0
+    }
+
+    /// Makes the drive on `storage`, which nobody has open, into drive `id`. Tells how far it is now and then, and
+    /// asks in the end whether what was lost `can_be_spared` still.
     pub async fn salvage(
         runtime: R,
         storage: S,
         id: DriveId,
         memory_bytes: u64,
         tell: &dyn Fn(Salvaged),
+        can_be_spared: impl AsyncFnOnce() -> bool,
     ) -> Result<Salvaged> {
         let found = superblock::open(&storage).await?;
         let found = found.ok_or(Error::Unavailable { reason: "it is not formatted" })?;
@@ -59,25 +86,38 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         // Nothing begins by itself.
         state.closing = true;
         let drive = Self::of(runtime.clone(), storage, Loaded { state: RefCell::new(state), head });
-        let old = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
+        let may_be_outdated = old.borrow().damage.is_some();
+        let reader = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
+        let old = Old { reader, may_be_outdated, lost: RefCell::default() };
         drive.measure_capacity().await;
         drive.keep_clear_of(&old).await?;
         let count = |state: &RefCell<State>| {
             let totals = state.borrow().index.counts.totals();
             totals.keys + totals.held
         };
-        let salvaged = || Salvaged { kept: count(&drive.state), of: count(old.state) };
+        let salvaged = || Salvaged { kept: count(&drive.state), of: count(old.reader.state) };
         drive.take_over(&old, &|| tell(salvaged())).await?;
+        let salvaged = salvaged();
+        for page in old.lost.take() {
+            if old.reader.read(&page).await.is_ok() {
+                return Err(Error::Unavailable { reason: "what it could not read, it can now" });
+            }
+        }
+        old.reader.state.borrow_mut().forget_index(&runtime);
+        if !can_be_spared().await {
+            return Err(Error::Unavailable { reason: "its set cannot do without what it lost" });
+        }
         drive.write_checkpoint(was.drive).await?;
         // No batch of the former drive counts, but a block that cannot be read would.
         zero_journal(&*drive.storage, was.regions.journal).await?;
-        Ok(salvaged())
+        Ok(salvaged)
     }
 
     /// Takes for live whatever the damaged drive has.
-    async fn keep_clear_of(&self, old: &Reader<'_, S, impl AsyncFn()>) -> Result<()> {
+    async fn keep_clear_of(&self, old: &Old<'_, S, impl AsyncFn()>) -> Result<()> {
         let mut payloads = Scan::of(&[Table::Payloads], &[]);
-        let mut spans: Vec<_> = old.state.borrow().index_extents().map(|own| own.span()).collect();
+        let mut spans: Vec<_> =
+            old.reader.state.borrow().index_extents().map(|own| own.span()).collect();
         loop {
             for (from, bytes) in spans.drain(..) {
                 self.state.borrow_mut().segments.take_over(from + bytes, bytes)?;
@@ -91,7 +131,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         // And what it has counted, in case that the rest is read again.
         let segments = &mut self.state.borrow_mut().segments;
-        old.state
+        old.reader
+            .state
             .borrow()
             .index
             .counts
@@ -101,17 +142,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     async fn take_over(
         self: &Rc<Self>,
-        old: &Reader<'_, S, impl AsyncFn()>,
+        old: &Old<'_, S, impl AsyncFn()>,
         tell: &dyn Fn(),
     ) -> Result<()> {
-        for bucket in old.state.borrow().index.counts.closed() {
+        for bucket in old.reader.state.borrow().index.counts.closed() {
             self.state.borrow_mut().index.set_closed(bucket, true);
         }
         let mut payloads = Scan::of(&[Table::Payloads], &[]);
-        while let next = old.readable(&mut payloads, entry_of).await?
+        while let next = old.readable(&mut payloads, Index::payload_in).await?
             && !next.is_empty()
         {
-            self.reader().replay(next, Default::default()).await?;
+            self.reader().replay(old.entries_of(next).await?, Default::default()).await?;
             self.write_what_is_due(tell).await?;
         }
         for mut keys in [Table::Keys, Table::Spent].map(|table| Scan::of(&[table], &[])) {
@@ -153,23 +194,31 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 }
 
-/// What makes a payload stand where it does, unless its bytes were lost with the journal.
-fn entry_of(index: &Index, row: Row<'_>) -> std::result::Result<Option<Entry>, MalformedEntry> {
-    Ok(index.payload_in(row)?.and_then(|(payload, entry)| {
-        let held = entry.held?;
-        let is_here =
-            matches!(held.place, Place::Stored(_)) || index.in_journal().contains_key(&payload);
-        is_here.then(|| held.place.entry(payload, held.origin))
-    }))
-}
+impl<S: Storage, T: AsyncFn()> Old<'_, S, T> {
+    /// What makes payloads stand where they do.
+    async fn entries_of(&self, payloads: Vec<(PayloadId, Payload)>) -> Result<Vec<Entry>> {
+        let entry_of = async |(payload, entry): &(PayloadId, Payload)| {
+            let held = entry.held.as_ref()?;
+            if self.may_be_outdated
+                && let Err(error) = verify_payload(self.reader.storage, *payload, &held.place).await
+            {
+                return (error.class() != Class::Drive).then_some(Err(error));
+            }
+            Some(Ok(held.place.entry(*payload, held.origin.clone())))
+        };
+        let mut entries = Vec::new();
+        for some in payloads.chunks(SIDE_BY_SIDE) {
+            entries.extend(join_all(some.iter().map(entry_of)).await.into_iter().flatten());
+        }
+        entries.into_iter().collect()
+    }
 
-impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     /// The next few rows that can be read and make sense.
     async fn readable<V>(&self, scan: &mut Scan, decode: Decode<V>) -> Result<Vec<V>> {
         let mut found = Vec::new();
         loop {
             {
-                let mut state = self.state.borrow_mut();
+                let mut state = self.reader.state.borrow_mut();
                 (state.damage, state.lost_page) = (None, None);
             }
             let mut visit = |index: &Index, row: Row<'_>| {
@@ -179,8 +228,17 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
                 found.extend(decode(index, row).ok().flatten());
                 Ok(Step::Next)
             };
-            let Err(error) = self.walk(scan, &mut visit).await else { return Ok(found) };
-            scan.pass_over(self.state.borrow().lost_page.as_ref().ok_or(error)?);
+            let Err(error) = self.reader.walk(scan, &mut visit).await else { return Ok(found) };
+            let lost = self.reader.state.borrow_mut().lost_page.take().ok_or(error)?;
+            if let Some(leaves) = lost.piece.leaves_for(&lost)
+                && let Ok(leaves) = self.reader.read(&leaves).await
+                && let Some(guide) = lost.piece.guide_to(&leaves)
+            {
+                scan.lent.add(&lost.piece, guide);
+            } else {
+                scan.pass_over(&lost);
+                self.lost.borrow_mut().push(lost);
+            }
         }
     }
 }

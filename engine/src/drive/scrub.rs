@@ -147,7 +147,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     async fn next_look(self: &Rc<Self>) -> Result<Option<Look<R, S>>> {
+        let mut turns = crate::turns::on(&self.runtime);
         loop {
+            turns.one_more().await;
             let Some(payload) = self.next_payload().await? else { return Ok(None) };
             self.recall_payload(payload).await?;
             let mut state = self.state.borrow_mut();

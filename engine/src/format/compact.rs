@@ -25,17 +25,26 @@ pub fn put_id(out: &mut Vec<u8>, id: u128) {
 
 impl<'a> Fields<'a> {
     /// See [`put_number`].
-    #[inline]
+    #[inline(always)]
     pub fn number<T: TryFrom<u64>>(&mut self) -> Result<T, MalformedEntry> {
-        let mut number = 0;
-        for shift in (0..u64::BITS).step_by(7) {
+        let (mut number, mut shift) = (0, 0);
+        while shift < u64::BITS {
             let byte = self.u8()?;
             number |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
                 return T::try_from(number).map_err(|_| MalformedEntry("number"));
             }
+            shift += 7;
         }
         Err(MalformedEntry("number"))
+    }
+
+    #[inline(always)]
+    pub fn pass_numbers(&mut self, mut count: usize) -> Result<(), MalformedEntry> {
+        while count > 0 {
+            count -= usize::from(self.u8()? < 0x80);
+        }
+        Ok(())
     }
 
     /// A number that is a place on a drive.
@@ -45,16 +54,20 @@ impl<'a> Fields<'a> {
     }
 
     /// See [`put_counted`].
-    #[inline]
+    #[inline(always)]
     pub fn counted(&mut self) -> Result<&'a [u8], MalformedEntry> {
         let length = self.number()?;
         self.take(length)
     }
 
     /// See [`put_id`].
+    #[inline]
     pub fn id(&mut self) -> Result<u128, MalformedEntry> {
-        let (stored, mut id) = (self.counted()?, [0; 16]);
-        id.get_mut(..stored.len()).ok_or(MalformedEntry("id"))?.copy_from_slice(stored);
-        Ok(u128::from_le_bytes(id))
+        let stored = self.counted()?;
+        match stored.try_into() {
+            Ok(whole) => Ok(u128::from_le_bytes(whole)),
+            Err(_) if stored.len() > 16 => Err(MalformedEntry("id")),
+            Err(_) => Ok(stored.iter().rfold(0, |id, byte| id << 8 | u128::from(*byte))),
+        }
     }
 }

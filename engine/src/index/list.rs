@@ -8,13 +8,14 @@ use bytes::Bytes;
 use siphasher::sip::SipHasher13;
 
 use super::Index;
-use super::rows::{key_of, state_of};
+use super::rows::key_of;
 use crate::acceptor::KeyState;
 use crate::format::MalformedEntry;
+use crate::record::Record;
 use crate::request::{ListAfter, ListEntry, ListPage, ListRequest, ListedSlot, PageFingerprint};
 use crate::tree::scan::{Scan, Step, behind};
 use crate::tree::{Row, Subject, Table};
-use crate::units::{Epoch, KEY_BYTES_MAX, Key, Keyspace};
+use crate::units::{Epoch, KEY_BYTES_MAX, Key, Keyspace, OperationId, Slot};
 
 /// Keys that are looked at, for a page of `limit` entries.
 pub fn looked_at_max(limit: u32) -> usize {
@@ -23,6 +24,8 @@ pub fn looked_at_max(limit: u32) -> usize {
 
 /// Rows of keys that went and were not merged away yet, which a page passes over.
 const GONE_MAX: usize = 200_000;
+
+const HASHED_AT_ONCE: usize = 4096;
 
 /// Longest page, whatever was asked for.
 pub const PAGE_ENTRIES_MAX: u32 = 2_000;
@@ -35,6 +38,8 @@ pub struct Walk<'a> {
     /// `None` where only the fingerprint is wanted.
     entries: Option<Vec<ListEntry>>,
     hash: SipHasher13,
+    /// What is still to go into that.
+    hashed: Vec<u8>,
     wait_for: u64,
     looked_at: usize,
     listed: u32,
@@ -53,6 +58,7 @@ impl<'a> Walk<'a> {
             limit: request.limit.clamp(1, PAGE_ENTRIES_MAX),
             entries: None,
             hash: SipHasher13::new(),
+            hashed: Vec::new(),
             wait_for: 0,
             looked_at: 0,
             listed: 0,
@@ -72,7 +78,7 @@ impl<'a> Walk<'a> {
     }
 
     pub fn visit(&mut self, index: &Index, row: Row<'_>) -> Result<Step, MalformedEntry> {
-        let Some((key, state)) = state_of(row)? else {
+        let Some(value) = row.value else {
             self.gone += 1;
             if self.gone < GONE_MAX {
                 return Ok(Step::Next);
@@ -82,12 +88,23 @@ impl<'a> Walk<'a> {
         };
         let request = self.request;
         self.looked_at += 1;
-        self.wait_for = self.wait_for.max(index.mutation_of(&key));
-        let mut group = None;
-        if state.may_be_live(request.markers, request.seals) {
-            group =
-                group_bytes(&key, request.prefix.as_bytes().len(), request.delimiter.as_deref());
-            self.show(key, group.map(|bytes| bytes as u32), &state);
+        let mut group =
+            group_bytes(row.name(), request.prefix.as_bytes().len(), request.delimiter.as_deref());
+        if self.entries.is_none()
+            && let Some(head) = KeyState::settled_object(value)
+        {
+            self.count(row.name(), group, [(head.slot, true, Some(head.operation))].into_iter());
+        } else {
+            let key = key_of(row)?;
+            let state = KeyState::decode_compact(key.bucket(), value)?;
+            // What is settled is durable on all drives.
+            if !state.is_settled() {
+                self.wait_for = self.wait_for.max(index.mutation_of(&key));
+            }
+            match state.may_be_live(request.markers, request.seals) {
+                true => self.show(key, group, &state),
+                false => group = None,
+            }
         }
         if self.listed >= self.limit || self.looked_at >= looked_at_max(self.limit) {
             self.next = Some(match group {
@@ -99,9 +116,37 @@ impl<'a> Walk<'a> {
         Ok(group.map_or(Step::Next, |bytes| Step::Seek(behind_all(&row.name()[..bytes]))))
     }
 
-    fn show(&mut self, key: Key, group_bytes: Option<u32>, state: &KeyState) {
+    /// Takes an entry into the fingerprint: of each slot its number, whether it is certified, and its operation.
+    fn count(
+        &mut self,
+        key: &[u8],
+        group: Option<usize>,
+        slots: impl Iterator<Item = (Slot, bool, Option<OperationId>)>,
+    ) {
         self.listed += 1;
-        hash_entry(&mut self.hash, &key, group_bytes, state);
+        self.hashed.extend((key.len() as u32).to_le_bytes());
+        self.hashed.extend(group.map_or(u32::MAX, |bytes| bytes as u32).to_le_bytes());
+        self.hashed.extend_from_slice(key);
+        for (slot, certified, operation) in slots {
+            let mut fixed = [0; 32];
+            fixed[..4].copy_from_slice(&slot.generation.to_le_bytes());
+            fixed[4..8].copy_from_slice(&slot.sequence.to_le_bytes());
+            fixed[8] = u8::from(certified) | u8::from(operation.is_some()) << 1;
+            fixed[16..].copy_from_slice(&operation.unwrap_or_default().0.to_le_bytes());
+            self.hashed.extend_from_slice(&fixed);
+        }
+        if self.hashed.len() >= HASHED_AT_ONCE {
+            self.hash.write(&self.hashed);
+            self.hashed.clear();
+        }
+    }
+
+    fn show(&mut self, key: Key, group: Option<usize>, state: &KeyState) {
+        let slots = state
+            .listed()
+            .map(|(slot, certified, record)| (slot, certified, record.map(Record::operation)));
+        self.count(key.as_bytes(), group, slots);
+        let group_bytes = group.map(|bytes| bytes as u32);
         if let Some(entries) = &mut self.entries {
             let slots = state.listed().map(|(slot, certified, record)| ListedSlot {
                 slot,
@@ -113,27 +158,11 @@ impl<'a> Walk<'a> {
     }
 
     /// The page, and the mutation that has to be durable before it is shown.
-    pub fn end(self) -> (ListPage, u64) {
+    pub fn end(mut self) -> (ListPage, u64) {
+        self.hash.write(&self.hashed);
         let (epoch, hash) = (Epoch::default(), self.hash.finish());
         let fingerprint = PageFingerprint { epoch, hash, next: self.next };
         (ListPage { entries: self.entries.unwrap_or_default(), fingerprint }, self.wait_for)
-    }
-}
-
-fn hash_entry(hash: &mut SipHasher13, key: &Key, group_bytes: Option<u32>, state: &KeyState) {
-    let mut fixed = [0; 8];
-    fixed[..4].copy_from_slice(&(key.as_bytes().len() as u32).to_le_bytes());
-    fixed[4..].copy_from_slice(&group_bytes.unwrap_or(u32::MAX).to_le_bytes());
-    hash.write(&fixed);
-    hash.write(key.as_bytes());
-    for (slot, certified, record) in state.listed() {
-        let mut fixed = [0; 32];
-        fixed[..4].copy_from_slice(&slot.generation.to_le_bytes());
-        fixed[4..8].copy_from_slice(&slot.sequence.to_le_bytes());
-        fixed[8] = u8::from(certified) | u8::from(record.is_some()) << 1;
-        let operation = record.map_or(0, |record| record.operation().0);
-        fixed[16..].copy_from_slice(&operation.to_le_bytes());
-        hash.write(&fixed);
     }
 }
 
@@ -146,10 +175,10 @@ fn behind_all(prefix: &[u8]) -> Subject {
 }
 
 /// Length of the common prefix that `key` belongs to, in stored bytes.
-fn group_bytes(key: &Key, prefix_bytes: usize, delimiter: Option<&[u8]>) -> Option<usize> {
+fn group_bytes(key: &[u8], prefix_bytes: usize, delimiter: Option<&[u8]>) -> Option<usize> {
     let delimiter = delimiter.filter(|delimiter| !delimiter.is_empty())?;
-    let mut rest = &key.as_bytes()[prefix_bytes..];
-    if key.space() == Keyspace::Versions {
+    let mut rest = &key[prefix_bytes..];
+    if key[0] == Keyspace::Versions as u8 {
         // What follows the object's name is no text.
         rest = &rest[..rest.iter().position(|byte| *byte == 0)?];
     }

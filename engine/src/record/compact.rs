@@ -1,10 +1,10 @@
 //! A record as the index keeps it: the same, to the byte, in half the room. Nothing stands twice, and what
 //! neighbouring keys have in common comes first, where a page leaves it out ([`crate::tree::leaf`]).
 
-use super::{HEADER_BYTES, PAYLOAD_BYTES, Record, payloads_start};
+use super::{HEADER_BYTES, Kind, PAYLOAD_BYTES, Record, payloads_start};
 use super::{read_u16, read_u32, read_u64, read_u128};
 use crate::format::{Fields, MalformedEntry, put_counted, put_id, put_number};
-use crate::units::Incarnation;
+use crate::units::{Incarnation, OperationId};
 
 /// Numbers of four bytes in the header: version, kind, class and form; lineage and annex; parts; length of the metadata.
 const WORDS: [usize; 4] = [0, 92, 72, 88];
@@ -37,6 +37,25 @@ impl Record {
         out.extend(operation.to_le_bytes());
         put_id(out, read_u128(bytes, 56));
         out.extend_from_slice(checksums);
+    }
+
+    /// Passes over a record, and tells no more of it than this.
+    #[inline]
+    pub fn skim_compact(fields: &mut Fields<'_>) -> Result<(Kind, OperationId), MalformedEntry> {
+        let (_tail, _origin) = (fields.counted()?, fields.counted()?);
+        let (payloads, checksums): (u8, usize) = (fields.number()?, fields.number()?);
+        let [_, kind, ..] = fields.number::<u32>()?.to_le_bytes();
+        // The other words, and the incarnation.
+        fields.pass_numbers(WORDS.len())?;
+        let _version = fields.counted()?;
+        for _ in 0..payloads {
+            fields.pass_numbers(LAYOUT_WORDS.len() + 1)?;
+            let (_payload, _order) = (fields.counted()?, fields.counted()?);
+        }
+        fields.pass_numbers(2)?;
+        let operation = OperationId(fields.u128()?);
+        let (_md5, _checksums) = (fields.counted()?, fields.take(checksums)?);
+        Ok((Kind::from_stored(kind).ok_or(WRONG)?, operation))
     }
 
     pub fn decode_compact(

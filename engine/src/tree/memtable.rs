@@ -24,16 +24,33 @@ struct Change {
 }
 
 /// Rows of one table, in order.
-pub struct Rows<'a>(btree_map::Range<'a, Subject, Change>);
+pub struct Rows<'a> {
+    range: btree_map::Range<'a, Subject, Change>,
+    given: usize,
+}
+
+/// Rows lie all over memory. So many are touched at once, for the processor to fetch them side by side.
+const AHEAD: usize = 16;
 
 impl<'a> Iterator for Rows<'a> {
     type Item = Row<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Row<'a>> {
-        self.0.next().map(row)
+        self.given += 1;
+        if self.given.is_multiple_of(AHEAD) {
+            let mut touched = 0;
+            for Row { subject, value, .. } in self.range.clone().take(AHEAD).map(row) {
+                let value = value.filter(|value| !value.is_empty()).unwrap_or(subject);
+                touched |= subject[0] | value[0] | value[value.len() - 1];
+            }
+            std::hint::black_box(touched);
+        }
+        self.range.next().map(row)
     }
 }
 
+#[inline]
 fn row<'a>((subject, change): (&'a Subject, &'a Change)) -> Row<'a> {
     Row { subject, value: change.value.as_deref(), shadows: change.shadows }
 }
@@ -50,11 +67,11 @@ impl Memtable {
     /// The rows from `subject` to the end of its table.
     pub fn from(&self, subject: &[u8]) -> Rows<'_> {
         let range = (Bound::Included(subject), Bound::Unbounded);
-        Rows(self.tables[usize::from(subject[0])].range::<[u8], _>(range))
+        Rows { range: self.tables[usize::from(subject[0])].range::<[u8], _>(range), given: 0 }
     }
 
     pub fn rows(&self) -> impl Iterator<Item = Row<'_>> {
-        self.tables.iter().flatten().map(row)
+        Table::ALL.iter().flat_map(|table| self.from(&[*table as u8]))
     }
 
     pub(super) fn set(&mut self, subject: Subject, had: bool, value: Option<&[u8]>) {

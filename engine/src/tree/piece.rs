@@ -179,6 +179,26 @@ impl Piece {
         Ok(Some(leaf::Cursor::seek(page, subject)?))
     }
 
+    /// All leaves at once, if it is the guide that is `lost`.
+    pub fn leaves_for(&self, lost: &Missing) -> Option<Missing> {
+        let is_guide = lost.blocks.start == self.leaves_end;
+        is_guide.then(|| Missing { blocks: 0..self.leaves_end, ..lost.clone() })
+    }
+
+    /// The guide as it follows from `leaves`, if these are all.
+    pub fn guide_to(&self, leaves: &Pages) -> Option<Pages> {
+        let (mut guide, mut last) = (leaf::Writer::default(), Subject::new());
+        for (block, page) in leaves {
+            let mut rows = leaf::Cursor::seek(Rc::clone(page), &[]).ok()?;
+            while let Some(row) = rows.row() {
+                last = row.subject.into();
+                rows.pass().ok()?;
+            }
+            point_to(&mut guide, &last, *block, page);
+        }
+        (last == self.last).then(|| vec![(self.leaves_end, Rc::new(guide.end()))])
+    }
+
     /// The blocks that a row of the guide names.
     fn leaf_in(&self, row: Row<'_>) -> Result<Range<u32>, MalformedEntry> {
         let mut fields = Fields::of(row.value.ok_or(WRONG)?);
@@ -216,6 +236,14 @@ impl Piece {
         let ends = [1, piece.leaves_end, piece.guide_end, piece.end, u16::MAX.into()];
         ends.is_sorted().then_some(piece).ok_or(WRONG)
     }
+}
+
+/// Adds to a guide the `leaf` at `block`, which ends with `last`.
+fn point_to(guide: &mut leaf::Writer, last: &[u8], block: u32, leaf: &Page) {
+    let mut place = Vec::new();
+    put_number(&mut place, leaf.blocks().into());
+    put_number(&mut place, block.into());
+    guide.push(Row { subject: last, value: Some(&place), shadows: false }, usize::MAX);
 }
 
 /// A place among the rows of a piece.
@@ -318,11 +346,8 @@ impl Builder {
     }
 
     fn end_leaf(&mut self) {
-        let (page, mut place) = (self.leaf.end(), Vec::new());
-        put_number(&mut place, page.blocks().into());
-        put_number(&mut place, self.piece.end.into());
-        let row = Row { subject: self.leaf.last(), value: Some(&place), shadows: false };
-        self.guide.push(row, usize::MAX);
+        let page = self.leaf.end();
+        point_to(&mut self.guide, self.leaf.last(), self.piece.end, &page);
         self.add(page);
     }
 

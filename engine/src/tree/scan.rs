@@ -36,7 +36,7 @@ enum Over {
 pub struct Scan {
     over: Over,
     /// Where it goes on; `None` at its end.
-    from: Option<Subject>,
+    from: Option<Vec<u8>>,
     /// It ends where names do not begin with this.
     within: Subject,
     pub at_once: usize,
@@ -80,14 +80,14 @@ impl Scan {
 
     /// Where it would go on.
     pub fn rest(self) -> Option<Subject> {
-        self.from
+        self.from.as_deref().map(Subject::from)
     }
 
     /// Passes over all that a page may have said of its one table, whichever layer says it: older rows may be outdated.
     pub fn pass_over(&mut self, lost: &Missing) {
         let Over::Tables(tables) = &self.over else { unreachable!("a merge leaves out nothing") };
         assert_eq!(tables.len(), 1, "it is known in which table the page was wanted");
-        self.from = lost.last.strip_prefix(&[tables[0] as u8]).map(behind);
+        self.from = lost.last.strip_prefix(&[tables[0] as u8]).map(|name| behind(name).to_vec());
     }
 }
 
@@ -139,7 +139,11 @@ impl Source<'_> {
     fn pass(&mut self, lent: &mut Lent) -> Result<(), Lack> {
         match &mut self.layer {
             Layer::Memtable { at, .. } => {
-                *at = at.take().and_then(|(_, mut rows)| Some((rows.next()?, rows)));
+                let (row, rows) = at.as_mut().expect("it has not ended");
+                match rows.next() {
+                    Some(next) => *row = next,
+                    None => *at = None,
+                }
             }
             Layer::Run { run, piece, at } => {
                 let cursor = at.as_mut().expect("it has not ended");
@@ -241,8 +245,8 @@ impl Tree {
                     done += count;
                 }
                 Step::Seek(place) => {
-                    assert!(*from < place, "a scan goes forwards");
-                    *from = place;
+                    assert!(from[..] < place[..], "a scan goes forwards");
+                    place[..].clone_into(from);
                     while let Some(number) =
                         front.order.pop_if(|number| front.sources[*number].place() < &from[..])
                     {

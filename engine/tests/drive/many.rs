@@ -99,8 +99,12 @@ async fn list(drive: &Rc<SimDrive>) -> Vec<Key> {
     let mut keys: Vec<Key> = Vec::new();
     let mut after = None;
     loop {
-        let request = Request::List(ListRequest { after, ..list_all(1000) });
-        let Reply::Listed(page) = drive.handle(request).await else { panic!("a page") };
+        let request = ListRequest { after, ..list_all(1000) };
+        let short = drive.handle(Request::Fingerprint(request.clone())).await;
+        let Reply::Listed(page) = drive.handle(Request::List(request)).await else {
+            panic!("a page")
+        };
+        assert!(matches!(short, Reply::Fingerprint(short) if short == page.fingerprint));
         keys.extend(page.entries.into_iter().map(|entry| entry.key));
         after = page.fingerprint.next;
         if after.is_none() {

@@ -3,17 +3,20 @@
 use basalt_engine::drive::{Drive, Salvaged};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::SimDisk;
-use basalt_engine::units::{DriveId, DriveIndex, PayloadId};
+use basalt_engine::units::{DriveId, DriveIndex, OperationId, PayloadId};
 
 use crate::many::{MEMORY, filled, opened, write};
-use crate::support::{audit, check_small, digest, idle, in_world, inspect, key, put_ok};
+use crate::support::{
+    audit, check_small, digest, formatted_disk, idle, in_world, inspect, key, orphans, put_ok,
+    stage_run, with_drive,
+};
 
 const KEYS: u128 = 400;
 const NEW: DriveId = DriveId(77);
 
 fn salvage(disk: &SimDisk) -> Salvaged {
     let salvaged = in_world(disk, 1, |storage, runtime| async move {
-        Drive::salvage(runtime, storage, NEW, MEMORY, &|_| {}).await
+        Drive::salvage(runtime, storage, NEW, MEMORY, &|_| {}, async || true).await
     });
     audit(disk);
     salvaged.expect("the disk is well otherwise")
@@ -53,6 +56,7 @@ fn whichever_block_of_the_index_is_lost_the_rest_is_kept() {
         kept.push(whole(&disk));
     }
     kept.sort_unstable();
+    // Without the manifest nothing is found.
     assert!(kept[0] == 0 && kept[kept.len() / 2] > KEYS / 2, "{kept:?}");
 }
 
@@ -77,4 +81,27 @@ fn what_a_journal_had_before_its_damage_is_kept_wherever_the_salvage_is_cut() {
         }
         assert_eq!(whole(&cut), KEYS - 1, "cut at {point}");
     }
+}
+
+#[test]
+fn a_place_that_a_lost_batch_gave_up_is_not_believed() {
+    let disk = formatted_disk(1);
+    with_drive(&disk, 2, |drive, runtime| async move {
+        let stage =
+            async |id| stage_run(&drive, PayloadId(id), &key("k"), OperationId(id), 31).await;
+        stage(1).await;
+        stage(2).await;
+        drive.checkpoint().await.expect("the disk is well");
+        drive.handle(Request::Discard { payload: PayloadId(1) }).await;
+        stage(3).await;
+        idle(&runtime).await;
+    });
+    let batches = inspect(&disk, async |drive| drive.batches().await);
+    disk.rot(batches[0].at.0, 600);
+    let given_up = in_world(&disk, 1, |storage, runtime| async move {
+        Drive::salvage(runtime, storage, NEW, MEMORY, &|_| {}, async || false).await
+    });
+    assert!(given_up.is_err() && inspect(&disk, async |drive| drive.superblock().drive != NEW));
+    salvage(&disk);
+    assert_eq!(opened(&disk, async |drive, _| orphans(drive).await), [PayloadId(2)]);
 }

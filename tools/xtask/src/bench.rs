@@ -66,18 +66,18 @@ pub(crate) struct Options {
     seconds: Option<u64>,
     /// Keys in the bucket that is listed [default: 100000, short: 5000]
     #[arg(long)]
-    listed_keys: Option<u64>,
+    keys: Option<u64>,
     /// Instead, requests, memory and a restart at each of these numbers of objects on four drives (with --nodes: on
     /// four nodes), and what is left once all are deleted
     #[arg(long, value_name = "N", value_delimiter = ',', group = "crowd")]
-    keys: Vec<u64>,
+    objects: Vec<u64>,
     /// Instead, what objects of several sizes take on four drives, and what once they are deleted
     #[arg(long, group = "crowd", conflicts_with = "nodes")]
     space: bool,
-    /// With --keys and --space: the memory of each node
+    /// With --objects and --space: the memory of each node
     #[arg(long, env = "BASALT_MEMORY", default_value = "1GiB")]
     budget: String,
-    /// With --keys and --space: how long deleted keys are given to go from the drives
+    /// With --objects and --space: how long deleted keys are given to go from the drives
     #[arg(long, default_value_t = 300)]
     purge_seconds: u64,
     /// Only these kinds of work
@@ -136,7 +136,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         None => tempfile::Builder::new().prefix("bench-").tempdir_in(command::target()),
     };
     let folder = folder.context("a folder for the drives")?;
-    if !options.keys.is_empty() {
+    if !options.objects.is_empty() {
         return keys::run(options, folder.path());
     }
     if options.space {
@@ -159,7 +159,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let mut kinds = if options.work.is_empty() { Work::ALL.to_vec() } else { options.work.clone() };
     let plan = work::Plan {
         window: options.window(),
-        listed_keys: options.listed_keys.unwrap_or(if options.short { 5_000 } else { 100_000 }),
+        listed_keys: options.keys.unwrap_or(if options.short { 5_000 } else { 100_000 }),
         profile: options.profile,
         connections: options.connections,
     };

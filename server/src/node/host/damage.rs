@@ -40,7 +40,8 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             %damage,
             "drive is damaged: its journal or index lost acknowledged state. It only helps to read payloads, and \
              is read again now and then, in case it was only read wrong. If this lasts for {} s and all other \
-             drives of its set are sound, it is repaired from these. Look at the health of its device",
+             drives of its set are sound, it is repaired from these, unless it is too full for a second index: then \
+             put an empty drive in its place. Look at the health of its device",
             patience.as_secs()
         );
         self.read_again.replace(Rc::downgrade(drive));
@@ -60,6 +61,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                     return;
                 }
                 if host.runtime.now().since(since) >= patience
+                    && drive.has_room_for_salvage().await
                     && host.can_be_spared(&store).await
                     && host.retire(&drive, "it is damaged, and is being salvaged")
                 {
@@ -106,8 +108,15 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             }
         };
         let (storage, id) = (self.bay.open().await?, DriveId(self.runtime.random_u128()));
-        let salvage =
-            Drive::salvage(self.runtime.clone(), storage, id, self.sizes.memory_bytes, &tell);
+        let spared = async || self.can_be_spared(store).await;
+        let salvage = Drive::salvage(
+            self.runtime.clone(),
+            storage,
+            id,
+            self.sizes.memory_bytes,
+            &tell,
+            spared,
+        );
         let Salvaged { kept, of } = Box::pin(salvage).await?;
         tracing::info!(
             drive,

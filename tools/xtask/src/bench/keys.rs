@@ -19,15 +19,15 @@ const MIB: f64 = (1 << 20) as f64;
 const HEAD: &str = "| objects | request | a second | us of CPU | p99.9, ms | longest, ms |\n|---:|---|---:|---:|---:|---:|\n";
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
-    let ascend = options.keys[0] > 0 && options.keys.is_sorted_by(|one, next| one < next);
-    ensure!(ascend, "--keys takes numbers above 0, each larger than the one before");
+    let ascend = options.objects[0] > 0 && options.objects.is_sorted_by(|one, next| one < next);
+    ensure!(ascend, "--objects takes numbers above 0, each larger than the one before");
     let nodes = if options.nodes { DRIVES } else { 1 };
     let mut crowd = Crowd::start(&options.program()?, folder, nodes, &options.budget)?;
     println!("{}; {nodes} node(s), each with BASALT_MEMORY={}", proc::machine(), options.budget);
     let at_first = when_empty(&crowd, "at the start")?;
     let (keys_before, body) = (crowd.keys()?, random::bytes(1, BYTES));
     let (mut verdict, mut table, mut count) = (Verdict::default(), HEAD.to_owned(), 0);
-    for &next in &options.keys {
+    for &next in &options.objects {
         println!("\nup to {next} objects");
         let put = crowd.put(count..next, &body)?;
         count = next;
