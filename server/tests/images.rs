@@ -13,6 +13,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use client::{Client, SECRET, USER, hex};
 use md5::Md5;
@@ -21,8 +22,10 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 /// The format in which this release leaves a drive. A release that has another one brings the drives of former
-/// ones over when it opens them: then this number changes, and with it what docs/format.md says.
-const FORMAT: u16 = 1;
+/// ones over while it serves: then this number changes, and with it what docs/format.md says.
+const FORMAT: u16 = 2;
+/// Between two looks at the format of the drives, and how many there are: for far longer than it takes.
+const LOOKS: (Duration, usize) = (Duration::from_millis(50), 1200);
 const DRIVES: [&str; 8] = ["d1", "d2", "d3", "d4", "e1", "e2", "e3", "e4"];
 /// Uploads that nobody finishes are given up after a while, which has passed.
 const VARIABLES: [(&str, &str); 3] = [
@@ -100,6 +103,17 @@ impl Image {
         running
     }
 
+    fn await_format(&self) {
+        let has_it = |drive: &&str| {
+            let data = File::open(self.place.path().join(drive).join("basalt.data"));
+            let mut format = [0; 2];
+            data.expect("a drive").read_exact_at(&mut format, 8).expect("a superblock");
+            u16::from_le_bytes(format) == FORMAT
+        };
+        let mut looks = (0..LOOKS.1).map(|_| std::thread::sleep(LOOKS.0));
+        assert!(looks.any(|()| DRIVES.iter().all(has_it)), "a drive is not in format {FORMAT}");
+    }
+
     /// Everything is answered as it was, but for these paths and what is below them.
     fn check(&self, when: &str, changed: &[&str]) {
         let is_of = |path: &str, of: &str| {
@@ -168,6 +182,7 @@ fn drives_of_released_servers_are_read_and_written() {
         client.call("DELETE", "/suspended/marked", &[]);
         client.call("DELETE", "/again/present", &[]);
         client.call("DELETE", "/again", &[]);
+        image.await_format();
         running.stop();
 
         let running = image.serve();
@@ -180,13 +195,8 @@ fn drives_of_released_servers_are_read_and_written() {
         running.stop();
 
         for drive in DRIVES {
-            let place = image.place.path();
-            let said = text(&basalt(place, &["inspect", drive, "--verify"], &[]).stdout);
-            assert!(said.contains(" 0 corrupt"), "{said}");
-            let data = File::open(place.join(drive).join("basalt.data")).expect("a drive");
-            let mut format = [0; 2];
-            data.read_exact_at(&mut format, 8).expect("a superblock");
-            assert_eq!(u16::from_le_bytes(format), FORMAT);
+            let said = basalt(image.place.path(), &["inspect", drive, "--verify"], &[]);
+            assert!(said.status.success() && text(&said.stdout).contains(" 0 corrupt"), "{said:?}");
         }
     }
 }
