@@ -266,10 +266,12 @@ impl Tamper for Cut {
     }
 }
 
-/// It is cut off before its object is decided, or after that. The object is deleted, and much later it is repeated.
+/// It is cut off before its object is decided, or after that. The object is deleted, and much later it is
+/// repeated, by its client or by the sweep.
 #[test]
 fn a_completion_that_is_repeated_makes_its_object_once() {
-    for (at, was_made) in [((Keyspace::Objects, 1), false), ((Keyspace::Uploads, 3), true)] {
+    for (was_made, is_swept) in [(false, false), (false, true), (true, false), (true, true)] {
+        let at = if was_made { (Keyspace::Uploads, 3) } else { (Keyspace::Objects, 1) };
         let cut = Rc::new(Cut(Cell::new(Some(at))));
         tell(6, Setting { tamper: Some(cut.clone()), ..hurried() }, async move |story: &Story| {
             let (store, key) = (story.store(), Bytes::from_static(b"key"));
@@ -286,7 +288,11 @@ fn a_completion_that_is_repeated_makes_its_object_once() {
             }
             story.pass(20 * SECOND).await;
             assert!(store.generation(SET) >= 5);
-            complete().await.expect("it comes to its end");
+            if is_swept {
+                store.for_records().sweep_uploads(SET, Duration::ZERO).await.expect("it is swept");
+            } else {
+                complete().await.expect("it comes to its end");
+            }
             assert_eq!(is_absent(story, "key").await, was_made);
         });
     }

@@ -1,6 +1,8 @@
 //! One slot of a key, for who has no record of its own for it: having decided what may have been chosen there, and
 //! learning who won. Only what a drive holds at that moment is proposed, so it does not matter when the key was read.
 
+use basalt_engine::generation::is_bridge;
+use basalt_engine::record::Record;
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{Key, OperationId, SetIndex, Slot};
@@ -16,9 +18,16 @@ use crate::object::store::Store;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::object) enum Winner {
     Is(OperationId),
+    /// Nothing was chosen there, or a bridge.
     Nobody,
     /// A later slot is decided, and no drive says any more.
     Forgotten,
+}
+
+impl Winner {
+    fn of(record: &Record) -> Self {
+        if is_bridge(record) { Self::Nobody } else { Self::Is(record.operation()) }
+    }
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
@@ -92,10 +101,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 Ok(()) => {
                     let certificate = proposal.certificate().expect("it is decided");
                     self.certify_in_background(set, key.clone(), certificate);
-                    return Ok(Winner::Is(certificate.operation));
+                    return Ok(Winner::of(proposal.record()));
                 }
                 Err(Ended::Passed(at, record)) if at == slot => {
-                    return Ok(Winner::Is(record.operation()));
+                    return Ok(Winner::of(&record));
                 }
                 Err(Ended::Passed(..)) => return Ok(Winner::Forgotten),
                 Err(Ended::Nothing) => return Ok(Winner::Nobody),

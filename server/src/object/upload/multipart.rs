@@ -306,8 +306,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
                 Winner::Nobody if head.next_slot(&names.object) < slot => return Err(Error::Busy),
                 // Nobody: its generation is over. The key is not purged while its upload is being completed.
-                Winner::Is(_) | Winner::Nobody => {
-                    let Some(condition) = &condition else {
+                winner @ (Winner::Is(_) | Winner::Nobody) => {
+                    let is_untouched = winner == Winner::Nobody && head.slot() <= slot;
+                    let Some(condition) =
+                        condition.as_ref().or(is_untouched.then_some(&Condition::Absent))
+                    else {
                         self.give_up_completion(names, &upload).await?;
                         return Err(Error::NoSuchUpload);
                     };
