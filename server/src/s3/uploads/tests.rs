@@ -423,8 +423,10 @@ fn a_completion_that_was_cut_off_keeps_what_versions_were_enabled_for() {
     let enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     let data = bytes(100_000);
     let mut cut_off = 0;
-    for after in moments() {
-        let world = world();
+    // With one seed for all, one slow write would be in the way at every moment.
+    for (seed, after) in (1..).zip(moments()) {
+        let world = World::new(seed);
+        assert_eq!(world.ask("PUT", "/bucket", &[], b"").status, 200);
         assert_eq!(world.ask("PUT", "/bucket/key", &[], b"first").status, 200);
         let id = begin(&world, "key", &[]);
         let part = (1, put_part(&world, "key", &id, 1, &data));
@@ -432,7 +434,7 @@ fn a_completion_that_was_cut_off_keeps_what_versions_were_enabled_for() {
         let target = format!("/bucket/key?uploadId={id}");
         let answer = world.ask_and_lose("POST", &target, document.as_bytes(), after);
         if answer.status == 200 {
-            break;
+            continue;
         }
         let is_open = takes_parts(&world, &target);
         if is_open || world.ask("GET", "/bucket/key", &[], b"").body != b"first" {
