@@ -123,9 +123,7 @@ pub struct Etag {
 
 impl std::fmt::Display for Etag {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for byte in self.md5 {
-            write!(f, "{byte:02x}")?;
-        }
+        write!(f, "{:032x}", u128::from_be_bytes(self.md5))?;
         if self.parts > 0 {
             write!(f, "-{}", self.parts)?;
         }

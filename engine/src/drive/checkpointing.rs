@@ -28,6 +28,8 @@ use crate::units::{BlockCount, DriveId};
 const MANIFEST_BYTES_PER_BLOCK: usize = 16;
 /// Garbage that is worth a checkpoint where none came for a while: rows, and blocks.
 const LITTER: (u64, u64) = (256, 64);
+/// So is this much memory of rows: in pages they are listed faster, and a start need not replay them.
+const LOOSE_BYTES: u64 = 2 << 20;
 const TIDY_AFTER: Duration = Duration::from_secs(10);
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
@@ -73,7 +75,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let tree = &state.index.tree;
         let retired: u64 = tree.retired().iter().map(|extent| extent.length.0).sum();
         let is_much = retired >= state.segments.segment_length().0;
-        let is_littered = tree.memtable().shadowing() >= LITTER.0 || retired >= LITTER.1;
+        let is_littered = tree.memtable().shadowing() >= LITTER.0
+            || retired >= LITTER.1
+            || tree.memtable().memory_bytes() >= LOOSE_BYTES;
         drop(state);
         if is_much {
             self.try_checkpoint();

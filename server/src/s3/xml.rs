@@ -98,6 +98,11 @@ impl Writer {
 }
 
 fn escape_into(text: &str, out: &mut String) {
+    let is_plain = |byte: u8| (b'('..=b'~').contains(&byte) & (byte != b'<') & (byte != b'>');
+    // Without a branch for each byte: almost all texts are so.
+    if text.bytes().fold(true, |all, byte| all & is_plain(byte)) {
+        return out.push_str(text);
+    }
     let mut plain_from = 0;
     for (at, character) in text.char_indices() {
         let reference = match character {
