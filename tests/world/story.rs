@@ -31,6 +31,7 @@ const PARTS_IN_FLIGHT: usize = 16;
 /// What a story begins with.
 pub struct Setting {
     pub nodes: usize,
+    pub cores: usize,
     pub drives: usize,
     pub parity: u8,
     /// Segments that a drive has room for.
@@ -47,6 +48,7 @@ impl Default for Setting {
     fn default() -> Self {
         Self {
             nodes: 1,
+            cores: 1,
             drives: 4,
             parity: 2,
             segments: 100,
@@ -93,7 +95,7 @@ pub fn tell<T: 'static>(
     let places = (0..sets).map(|set| (0..drives).map(|at| place(set, at)).collect()).collect();
     let machine = Machine {
         places: Rc::new(places),
-        cores: 1,
+        cores: setting.cores,
         parity,
         // Drives with memory for what is asked for, as those of a node have.
         sizes: Sizes { memory_bytes: 64 << 20, ..node::sizes() },

@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use basalt_engine::request::{Orphan, Request};
 use basalt_engine::seam::{Moment, Runtime};
-use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::join_all;
 
 use super::upkeep::Seats;
-use crate::object::{Renewal, Store};
+use crate::object::{Error, Renewal, Store};
 
 /// Between two looks, and how long an orphan of this life has to be there to count as one.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
@@ -74,10 +73,7 @@ async fn look<M: Mailbox, R: Runtime>(
     let before = std::mem::take(&mut window.seen);
     // The shards of one payload are freed together: one look at its key is enough.
     let mut ripe: BTreeMap<PayloadId, (Orphan, Vec<DriveIndex>)> = BTreeMap::new();
-    // A drive that is being filled may have shards whose records it has yet to learn.
-    let members = store.map(set).drives;
-    let drives = seats.drives().iter().filter(|drive| members[usize::from(drive.0)].voting);
-    let (drives, mut after): (DriveSet, _) = (drives.collect(), window.after);
+    let (drives, mut after) = (seats.drives(), window.after);
     for _ in 0..WINDOW_PAGES {
         let request = || Request::Orphans { after, limit: PAGE_PAYLOADS };
         let (page, next) = store.payload_page(set, drives, request).await;
@@ -106,6 +102,19 @@ async fn look<M: Mailbox, R: Runtime>(
     ripe.into_values().collect()
 }
 
+/// Whether an orphan of `drives` stays. One that is being filled has shards whose records it has yet to learn. The
+/// voting drives tell which, but not of a version that is lost, and may be found again by these very shards.
+async fn stays<M: Mailbox, R: Runtime>(
+    store: &Store<M, R>,
+    set: SetIndex,
+    (orphan, drives): &(Orphan, Vec<DriveIndex>),
+) -> Result<bool, Error> {
+    let members = store.map(set).drives;
+    let all_vote = drives.iter().all(|drive| members[usize::from(drive.0)].voting);
+    Ok(store.is_needed(set, orphan).await?
+        || (!all_vote && store.may_be_of_lost(set, orphan).await?))
+}
+
 async fn sweep<M: Mailbox, R: Runtime>(
     store: &Store<M, R>,
     set: SetIndex,
@@ -117,7 +126,7 @@ async fn sweep<M: Mailbox, R: Runtime>(
     for ripe in ripe.chunks(IN_FLIGHT) {
         // Some stay for long: an upload may have chosen a part that was overwritten since. The map is not renewed
         // for those, look after look.
-        let needed = join_all(ripe.iter().map(|(orphan, _)| store.is_needed(set, orphan))).await;
+        let needed = join_all(ripe.iter().map(|ripe| stays(store, set, ripe))).await;
         let mut unneeded = Vec::new();
         for (ripe, needed) in ripe.iter().zip(needed) {
             match needed {

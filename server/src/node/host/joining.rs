@@ -70,7 +70,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         let text = |error: &dyn std::fmt::Display| {
             format!(
                 "it is from before its set purged deleted keys, and cannot join anew: {error}. Bring \
-                 the other drives back; if they are all there, empty this one"
+                 the other drives back. If they are all there and half of the set says this, put an \
+                 empty drive in the place of one of that half only, keep the old one, and run \
+                 `basalt replace` on that place. If more say it, restore all drives from one moment"
             )
         };
         let Muster { missing, deciding_without, .. } = store.muster(self.set).await;

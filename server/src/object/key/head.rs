@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use basalt_engine::generation;
 use basalt_engine::record::Record;
 use basalt_engine::request::{Certificate, Digest, Reply, Request, SmallShard};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex, Slot};
 use basalt_net::lookup::{Found, Lookup};
@@ -36,14 +36,20 @@ pub(in crate::object) struct KeyRead {
     pub(in crate::object) is_elsewhere: bool,
     /// The map of the set on which it was read, where that is the key's own.
     pub(in crate::object) epoch: Option<Epoch>,
+    /// When the read ended, if it was one of its own.
+    pub(in crate::object) at: Option<Moment>,
 }
 
 impl KeyRead {
     /// A head that was read with others.
     pub(in crate::object) fn of_head(head: Head) -> Self {
         // Under no generation that a write could go by.
-        let found = Found { head: Some(head), generation: 0, answered: DriveSet::EMPTY };
-        Self { found, answered: DriveSet::EMPTY, copy: None, is_elsewhere: false, epoch: None }
+        Self::of_found(Found { head: Some(head), generation: 0, answered: DriveSet::EMPTY })
+    }
+
+    pub(super) fn of_found(found: Found) -> Self {
+        let answered = found.answered;
+        Self { found, answered, copy: None, is_elsewhere: false, epoch: None, at: None }
     }
 
     /// What was read of an absent key, with the head that its log had on another set.
@@ -210,8 +216,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                     }
                     let copy = copy_in(lookup.reading(), found.head.as_ref());
                     found.answered = self.to_write_to(set, found.answered);
-                    let answered = found.answered;
-                    return Ok(KeyRead { found, answered, copy, is_elsewhere: false, epoch });
+                    let at = Some(self.runtime().now());
+                    return Ok(KeyRead { copy, epoch, at, ..KeyRead::of_found(found) });
                 }
                 Err(ended) => {
                     let (key, answered) = (lookup.key(), lookup.reading().answered());

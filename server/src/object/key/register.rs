@@ -2,6 +2,7 @@
 //! moves their questions to the drives and the answers back.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use basalt_engine::generation::{is_bridge, is_end};
 use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
@@ -27,6 +28,9 @@ use crate::object::version::archive::{keeps_versions, lineage_after};
 
 /// Races that a write loses, where each costs it more than a look at the winner.
 const RACES_MAX: u32 = 64;
+/// A write reads its key again after so long: the generation may have turned without this core hearing of it. It is
+/// well below the shortest time between two turns. Nothing that is safe depends on it.
+const READ_LASTS: Duration = Duration::from_secs(2);
 
 /// One write of one key.
 pub(in crate::object) struct Write {
@@ -183,7 +187,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let mut unnamed = write.unnamed();
         let Write { key, record, copy, condition, mut before, removes, next_slot_only, .. } = write;
         let slot = before.next_slot(&key);
-        if before.is_elsewhere {
+        let is_old = before.at.is_some_and(|at| self.runtime().now().since(at) > READ_LASTS);
+        if before.is_elsewhere || is_old {
             before = self.read_key(set, &key).await?;
             if next_slot_only && before.next_slot(&key) != slot {
                 return Err(Error::Busy);
@@ -271,8 +276,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         // The versions that were met may be gone by now, and the bucket keeps versions all the same.
         let versioning = if is_null { Versioning::Suspended } else { versioning };
         let Value { record, copy } = own;
-        let answered = found.answered;
-        let mut read = KeyRead { answered, found, copy: None, is_elsewhere: false, epoch: None };
+        let mut read = KeyRead::of_found(found);
         let (mut races, mut maps, mut has_waited) = (0, 0, false);
         while races < RACES_MAX && maps < MAPS_MAX {
             // Its body may have taken long.
@@ -322,13 +326,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                     }
                     // Whoever lost a race expects company: no drive counts for the fast way.
                     let found = Found { head, answered: DriveSet::EMPTY, ..found };
-                    read = KeyRead {
-                        answered: DriveSet::EMPTY,
-                        found,
-                        copy: None,
-                        is_elsewhere: false,
-                        epoch: None,
-                    };
+                    read = KeyRead::of_found(found);
                     races += 1;
                 }
                 Outcome::Nothing | Outcome::Busy => return Err(Error::Busy),

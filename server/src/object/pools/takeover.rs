@@ -3,6 +3,8 @@
 //! What is absent at home while a move is under way may still be at the source. Whoever only reads looks
 //! there. Whoever writes seals the log over there first, and has W drives of the new set learn what it
 //! ended with. A seal is one value for everybody, so any number of takers do the same.
+//!
+//! Seals end, and their ends are purged. So what the source tells counts only if the key is absent at home afterwards too.
 
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex};
@@ -18,7 +20,7 @@ use crate::object::key::register::Write;
 use crate::object::list::Range;
 use crate::object::store::Store;
 use crate::object::version::archived_in;
-use crate::placement::assignment::Assignment;
+use crate::placement::assignment::{Assignment, Move};
 
 /// Times that a log is looked at anew because somebody wrote or sealed it.
 const ATTEMPTS: u32 = 16;
@@ -84,21 +86,22 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             |set| DriveIndex((self.runtime().random_u64() % self.drive_count(set) as u64) as u8);
         let from = source.from;
         let there = over_there.read_head_here(from, key, start(from), copy).await?;
-        let Some((_, record)) = there.head() else { return Ok(read) };
-        let Some(Sealed { head, .. }) = sealed(record) else {
-            let found = Found { generation: read.found.generation, ..there.found };
-            return Ok(KeyRead { found, is_elsewhere: true, epoch: None, ..there });
-        };
         let home = source.home;
         let now = self.read_head_here(home, key, start(home), copy).await?;
         if now.head().is_some() {
             return Ok(now);
         }
+        let Some((_, record)) = there.head() else { return Ok(read) };
+        let Some(Sealed { head, .. }) = sealed(record) else {
+            let found = Found { generation: read.found.generation, ..there.found };
+            return Ok(KeyRead { found, is_elsewhere: true, epoch: None, ..there });
+        };
         self.bring_over(home, key, &head, &read).await?;
         Ok(read.with_head(head))
     }
 
-    /// The head of a key that was `read` as absent at home, which has its log from now on.
+    /// The head of a key that was `read` as absent at home, which has its log from now on. Where `read` has a head,
+    /// the log at the source is only sealed.
     pub(in crate::object) async fn take_over(
         &self,
         source: &Source,
@@ -116,6 +119,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let over_there = self.for_records();
         for _ in 0..ATTEMPTS {
             let there = over_there.read_key_here(source.from, key).await?;
+            if read.head().is_none() {
+                // If it is absent again, it may be purged: what is brought over expires with the first read.
+                let now = self.read_key_here(source.home, key).await?;
+                if now.head().is_some() {
+                    return Ok(now);
+                }
+            }
             let Some(found) = there.head() else { return Ok(read) };
             let head = match sealed(&found.1) {
                 Some(Sealed { head, .. }) => head,
@@ -139,12 +149,22 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// now. Once the move has ended nothing is left to go ([`Store::move_logs`]).
     pub(in crate::object) async fn let_go(&self, set: SetIndex, key: &Key) -> Result<()> {
         let Some(home) = self.moved_to(set, key).await? else { return Ok(()) };
-        if !self.homes().known().move_to(home).is_some_and(|one| one.from == set && one.is_open) {
+        let Some(partition) = self.partition_of_key(key).await? else { return Ok(()) };
+        // What left by an earlier move may be purged since, and still sealed here.
+        let is_its = |one: &Move| one.from == set && one.partitions.contains(&partition.0);
+        if !self.homes().known().move_to(home).is_some_and(|one| one.is_open && is_its(one)) {
             return Ok(());
         }
         let source = Source { from: set, home, is_open: true };
-        let read = self.read_key_here(home, key).await?;
-        self.take_over(&source, key, read).await.map(|_| ())
+        let mut read = self.read_key_here(home, key).await?;
+        if read.head().is_none() {
+            read = self.take_over(&source, key, read).await?;
+        }
+        // The log here ends whoever has given the key its head at home.
+        if read.head().is_some() {
+            self.take_over(&source, key, read).await?;
+        }
+        Ok(())
     }
 
     /// Has the seal decided that follows what was `read`.

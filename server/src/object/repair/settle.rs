@@ -416,7 +416,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     /// Whether anything needs what an operation has staged that nobody seems to work on, once its key is settled.
     pub async fn is_needed(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
-        self.settle_key(set, &orphan.key).await?;
+        match self.settle_key(set, &orphan.key).await {
+            // It may be orphans that take the room.
+            Err(Error::Full { .. }) => self.end_pending(set, &orphan.key).await?,
+            settled => settled.map(drop)?,
+        }
         if self.needs_orphan(set, orphan).await? {
             return Ok(true);
         }
@@ -425,6 +429,24 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             Some(home) => self.needs_orphan(home, orphan).await,
             None => Ok(false),
         }
+    }
+
+    /// Whether a version of the orphan's object is lost: it may have listed what nobody can tell now.
+    pub async fn may_be_of_lost(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
+        let key = &orphan.key;
+        let object = match key.space() {
+            Keyspace::Versions => archived_in(key).map(|(object, _)| object),
+            Keyspace::Uploads | Keyspace::Parts => object_key(key),
+            Keyspace::Objects | Keyspace::System => Some(key.clone()),
+        };
+        let Some(object) = object else { return Ok(false) };
+        let home = self.moved_to(set, key).await?.unwrap_or(set);
+        let read = self.read_key(home, &object).await?;
+        if read.head().is_some_and(|(_, record)| record.kind() == Kind::Lost) {
+            return Ok(true);
+        }
+        Ok(may_have_archives(read.head())
+            && !self.payloads_archived(home, &object, &|_| false).await?.1)
     }
 
     /// Frees a payload that was staged on `drives` by an operation that nobody works on any more, unless

@@ -1,0 +1,188 @@
+//! Stories of who comes late: a request that a move or the purge overtakes, and a drive that was left behind.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use basalt_engine::generation::has_expired;
+use basalt_engine::request::{Member, Request};
+use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
+use basalt_server::object::error::SourceError;
+use basalt_server::object::{
+    Checksum, Condition, Deletion, Error, Exempt, NewUpload, Put, Source, StorageClass, Sums,
+    Versioning,
+};
+use basalt_tests::world::mailbox::{SimHost, Tamper};
+use basalt_tests::world::node::Growth;
+use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
+use bytes::Bytes;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const SECOND: Duration = Duration::from_secs(1);
+const SET: SetIndex = SetIndex(0);
+
+fn put_of(key: &Bytes, size: u64, condition: Condition) -> Put {
+    let (bucket, key, class) = (BUCKET.to_owned(), key.clone(), StorageClass::Standard);
+    Put { bucket, key, size, class, metadata: Vec::new(), tags: Vec::new(), condition }
+}
+
+/// Gives the purge something to do, until the present generation has expired.
+async fn outlast_generation(story: &Story) {
+    let (store, key) = (story.store(), Bytes::from_static(b"passing"));
+    let seen = store.generation(SET);
+    let id = store.create_upload(BUCKET, &key, NewUpload::default()).await.expect("it begins");
+    store.abort_upload(BUCKET, &key, &id).await.expect("it is aborted");
+    story.pass(10 * SECOND).await;
+    assert!(has_expired(seen, store.generation(SET)));
+}
+
+/// Drives that do not hear who reads an object, so that they are asked again.
+#[derive(Default)]
+struct Deaf {
+    drives: RefCell<Vec<Member>>,
+    were_asked: Cell<bool>,
+}
+
+impl Tamper for Deaf {
+    fn request(&self, host: &SimHost, _: DriveIndex, request: Request) -> Request {
+        let id = host.drive().map(|drive| drive.id());
+        let is_deaf = self.drives.borrow().iter().any(|member| Some(member.drive) == id);
+        match &request {
+            Request::Digest { key, .. } if is_deaf && key.space() == Keyspace::Objects => {
+                self.were_asked.set(true);
+                Request::Status
+            }
+            _ => request,
+        }
+    }
+}
+
+/// A request finds its key absent at the destination, and reads the source only when the seal has ended there.
+fn overtaken_by_a_move(writes: bool) -> Option<Error> {
+    let deaf = Rc::new(Deaf::default());
+    let growth = Growth { sets: 1, after: 3600 * SECOND };
+    let setting = Setting { growth, tamper: Some(deaf.clone()), ..Setting::default() };
+    tell(1, setting, async move |story: &Story| {
+        let mut names = (0..16).map(|number| number.to_string());
+        for name in names.clone() {
+            story.put(&name, 100).await.expect("it is written");
+        }
+        story.pass(10 * SECOND).await;
+        story.restart().await;
+        story.pass(10 * SECOND).await;
+        let (store, mover) = (story.store(), story.store().for_records());
+        mover.begin_moves().await.expect("it begins");
+        let opening = mover.present_assignment().await.expect("it is read");
+        mover.open_move(&opening, &opening.moves()[0]).await.expect("it opens");
+        let open = mover.present_assignment().await.expect("it is read");
+        let name = names.find(|name| store.place(BUCKET, name.as_bytes()).set != SET);
+        let name = name.expect("one of them moves");
+
+        deaf.drives.borrow_mut().extend(store.map(SET).drives);
+        let (key, mut body) = (Bytes::from(name.clone()), Whole::new(Bytes::new()));
+        let mut request = Box::pin(async {
+            match writes {
+                true => store.put(put_of(&key, 0, Condition::Absent), &mut body).await.err(),
+                false => store.get(BUCKET, &key, None, |_| None).await.err(),
+            }
+        });
+        poll_fn(|context| match deaf.were_asked.get() {
+            true => Poll::Ready(()),
+            false => request.as_mut().poll(context).map(|_| panic!("the source was not asked")),
+        })
+        .await;
+        story.pass(SECOND / 100).await;
+        deaf.drives.take();
+        mover.move_logs(&open.moves()[0], |_| ()).await.expect("they move");
+        while mover.follow_logs(SET, |_| ()).await.expect("payload follows").seals > 0 {}
+
+        let error = request.await;
+        assert_eq!(story.read(&name, 1, 100).await, Ok(()));
+        error
+    })
+}
+
+#[test]
+fn a_writer_does_not_take_the_end_of_a_seal_over() {
+    assert_eq!(overtaken_by_a_move(true), Some(Error::PreconditionFailed));
+}
+
+#[test]
+fn a_reader_does_not_take_the_end_of_a_seal_for_a_deletion() {
+    assert_eq!(overtaken_by_a_move(false), None);
+}
+
+#[test]
+fn a_drive_that_is_full_of_outdated_shards_is_filled_again() {
+    const BYTES: usize = 500_000;
+    let setting = Setting { segments: 24, purge_pause: Some(SECOND), ..Setting::default() };
+    tell(2, setting, async |story: &Story| {
+        let mut count = 0;
+        while story.put(&count.to_string(), BYTES).await.is_ok() {
+            count += 1;
+        }
+        assert!(count > 20, "{count}");
+        let delete = async |number: usize| {
+            let key = Bytes::from(number.to_string());
+            let deletion = Deletion { key, version: None, condition: Condition::None };
+            story.store().delete(BUCKET, &deletion).await.expect("it is deleted");
+        };
+        let kept = count * 3 / 4;
+        for number in kept..=count {
+            delete(number).await;
+        }
+        story.pass(10 * SECOND).await;
+        let (place, member) = (&story.machine.places[0][1], story.store().map(SET).drives[1]);
+        place.unmount();
+        story.pass(60 * SECOND).await;
+        for number in 1..kept {
+            story.put(&number.to_string(), BYTES).await.expect("it is overwritten");
+            story.pass(SECOND).await;
+        }
+        outlast_generation(story).await;
+        assert_ne!(story.store().map(SET).drives[1], member);
+        place.mount();
+        story.pass(150 * SECOND).await;
+        assert_eq!(story.store().map(SET).drives[1], member);
+        story.machine.places[0][2..].iter().for_each(|place| place.unplug());
+        for number in [0, 1, kept - 1] {
+            assert_eq!(story.read(&number.to_string(), 1, BYTES).await, Ok(()));
+        }
+    });
+}
+
+/// A body that takes two turns of the generation.
+struct Slow<'a>(&'a Story, Whole);
+
+impl Source for Slow<'_> {
+    async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
+        outlast_generation(self.0).await;
+        self.1.next().await
+    }
+
+    fn finish(&mut self, sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+        self.1.finish(sums)
+    }
+}
+
+#[test]
+fn a_body_may_outlast_turns_of_which_its_core_does_not_hear() {
+    let setting = Setting { cores: 2, purge_pause: Some(SECOND), ..Setting::default() };
+    tell(3, setting, async |story: &Story| {
+        story.pass(10 * SECOND).await;
+        let (idle, key) = (story.shared.serving()[0].stores[1].clone(), Bytes::from_static(b"key"));
+        let body = || Slow(story, Whole::new(vec![7; 20_000].into()));
+        let put = async || idle.put(put_of(&key, 20_000, Condition::None), &mut body()).await.err();
+        assert_eq!(put().await, None);
+        let id = idle.create_upload(BUCKET, &key, NewUpload::default()).await.expect("it begins");
+        assert_eq!(idle.put_part(BUCKET, &key, &id, 1, 20_000, &mut body()).await.err(), None);
+        idle.set_versioning(BUCKET, Versioning::Enabled, Exempt::default())
+            .await
+            .expect("it is set");
+        assert_eq!(put().await, None);
+    });
+}
