@@ -9,6 +9,7 @@ use std::time::Duration;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
+use basalt_server::node::host::Sizes;
 use basalt_server::object::error::SourceError;
 use basalt_server::object::{Body, Checksum, Condition, Put, Source, Span, StorageClass, Sums};
 use basalt_tests::world::clients::{Shared, Workload};
@@ -88,7 +89,8 @@ fn run(state: State) -> Latencies {
         places: Rc::new(vec![(0..DRIVES).map(place).collect()]),
         cores: 1,
         parity: PARITY,
-        sizes: node::sizes(),
+        // The least that a node gives a drive. With none, how many runs there are just then would be what is measured.
+        sizes: Sizes { memory_bytes: 16 << 20, ..node::sizes() },
         wires,
         skews: Rc::new(vec![WallSkew::default(); NODES]),
         quorums: Quorums::of,
