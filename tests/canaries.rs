@@ -23,7 +23,10 @@ use basalt_tests::world::{Options, Ran, run_cluster_with, run_with};
 
 const SEEDS: u64 = 10_000;
 /// Where some were found last, after many seeds: they are looked for there first.
-const FOUND_LAST: [(&str, u64); 1] = [("a bucket that is opened again only once", 808)];
+const FOUND_LAST: [(&str, u64); 2] = [
+    ("a bucket that is opened again only once", 608),
+    ("a blank drive that counts in R and F", 213),
+];
 
 type Adjust = fn(&mut Options);
 

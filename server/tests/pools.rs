@@ -140,7 +140,7 @@ fn a_pool_that_is_missing_left_out_or_elsewhere_is_refused() {
     serve(&["a{1...4}"]);
     refused(
         &["a{1...4}", "b{1...2}"],
-        ["a new pool needs every drive: set 1, drive 0", "make an empty directory"],
+        ["a new pool needs every drive: set 1, drive 0", "an empty directory in its place"],
     );
     // It is as it was.
     serve(&["a{1...4}"]);
