@@ -43,6 +43,10 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
+    if let Some(hindrance) = released::hindrance().filter(|_| options.released.is_none()) {
+        println!("SKIPPED: the upgrade from the first release. {hindrance}");
+        return Ok(Verdict::default());
+    }
     let new = server::program(options.server.as_deref())?;
     let old = options.released.clone().map_or_else(released::program, Ok)?;
     let seed = options.seed.unwrap_or_else(random::fresh_seed);

@@ -17,6 +17,18 @@ const COMMIT: &str = "6e64282";
 const CRATES: [&str; 3] = ["engine", "net", "server"];
 const LIMIT: Duration = Duration::from_secs(1800);
 
+/// Why it cannot be built here, if it cannot.
+pub(super) fn hindrance() -> Option<String> {
+    let mut git = Command::new("git");
+    git.current_dir(command::repository()).args(["cat-file", "-e", COMMIT]);
+    command::output(&mut git, LIMIT).is_err().then(|| {
+        format!(
+            "Commit {COMMIT} is not in the history of this checkout. In a shallow clone run \
+             `git fetch --unshallow`; or name a server of that commit with --released"
+        )
+    })
+}
+
 pub(super) fn program() -> Result<PathBuf> {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(command::target, PathBuf::from);
     let target = std::path::absolute(target)?;
@@ -40,12 +52,7 @@ fn unpack(into: &Path) -> Result<()> {
     let archive = into.with_extension("tar");
     let mut git = Command::new("git");
     git.current_dir(command::repository()).args(["archive", "--output"]).arg(&archive);
-    command::output(git.arg(COMMIT).args(CRATES), LIMIT).with_context(|| {
-        format!(
-            "commit {COMMIT} is not in the history of this checkout. In a shallow clone run \
-             `git fetch --unshallow`; or name a server of that commit with --released"
-        )
-    })?;
+    command::output(git.arg(COMMIT).args(CRATES), LIMIT)?;
     command::output(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(into), LIMIT)?;
     Ok(())
 }
