@@ -98,7 +98,10 @@ fn steps() -> Result<Vec<Step>> {
     steps.push(Step::new("clients", &format!("{tool} clients --short")));
     steps.push(Step::new("chaos", &format!("{tool} chaos --short")));
     steps.push(Step::new("chaos-of-nodes", &format!("{tool} chaos --nodes --short")));
-    steps.push(Step::new("upgrade", &format!("{tool} upgrade")));
+    match crate::upgrade::released::hindrance() {
+        Some(hindrance) => println!("SKIPPED: the upgrade from the first release. {hindrance}"),
+        None => steps.push(Step::new("upgrade", &format!("{tool} upgrade"))),
+    }
     Ok(steps)
 }
 

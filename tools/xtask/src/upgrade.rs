@@ -4,7 +4,7 @@
 //! The story goes on when the writers have done all kinds of work in the state that it has reached, not after a time.
 
 mod load;
-mod released;
+pub(crate) mod released;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -44,8 +44,7 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     if let Some(hindrance) = released::hindrance().filter(|_| options.released.is_none()) {
-        println!("SKIPPED: the upgrade from the first release. {hindrance}");
-        return Ok(Verdict::default());
+        anyhow::bail!(hindrance);
     }
     let new = server::program(options.server.as_deref())?;
     let old = options.released.clone().map_or_else(released::program, Ok)?;

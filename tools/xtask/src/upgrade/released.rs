@@ -18,7 +18,7 @@ const CRATES: [&str; 3] = ["engine", "net", "server"];
 const LIMIT: Duration = Duration::from_secs(1800);
 
 /// Why it cannot be built here, if it cannot.
-pub(super) fn hindrance() -> Option<String> {
+pub(crate) fn hindrance() -> Option<String> {
     let mut git = Command::new("git");
     git.current_dir(command::repository()).args(["cat-file", "-e", COMMIT]);
     command::output(&mut git, LIMIT).is_err().then(|| {
