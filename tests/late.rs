@@ -7,8 +7,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use basalt_engine::generation::has_expired;
-use basalt_engine::request::{Member, Request};
-use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
+use basalt_engine::request::{Member, Reply, Request};
+use basalt_engine::units::{DriveIndex, Keyspace, PayloadId, SetIndex};
 use basalt_server::object::error::SourceError;
 use basalt_server::object::{
     Checksum, Condition, Deletion, Error, Exempt, NewUpload, Put, Source, StorageClass, Sums,
@@ -185,4 +185,61 @@ fn a_body_may_outlast_turns_of_which_its_core_does_not_hear() {
             .expect("it is set");
         assert_eq!(put().await, None);
     });
+}
+
+/// Drives that take nothing of a payload while it is staged: one for each in turn.
+#[derive(Default)]
+struct LeftBehind {
+    payloads: RefCell<Vec<PayloadId>>,
+    /// The last drive answers nothing from the first proposal of an object on.
+    loses_drive: bool,
+    is_proposed: Cell<bool>,
+}
+
+impl Tamper for LeftBehind {
+    fn request(&self, _: &SimHost, drive: DriveIndex, request: Request) -> Request {
+        match &request {
+            Request::Accept { key, .. } | Request::Prepare { key, .. }
+                if key.space() == Keyspace::Objects =>
+            {
+                self.is_proposed.set(true);
+            }
+            Request::StageOpen { payload, .. } if !self.is_proposed.get() => {
+                let mut payloads = self.payloads.borrow_mut();
+                if !payloads.contains(payload) {
+                    payloads.push(*payload);
+                }
+                if payloads.get(usize::from(drive.0)) == Some(payload) {
+                    return Request::Status;
+                }
+            }
+            _ => {}
+        }
+        request
+    }
+
+    fn reply(&self, _: &SimHost, drive: DriveIndex, reply: Reply) -> Reply {
+        match self.loses_drive && self.is_proposed.get() && drive.0 == 3 {
+            true => Reply::Failed(basalt_engine::Error::Unavailable { reason: "its node stopped" }),
+            false => reply,
+        }
+    }
+}
+
+/// Each payload had three shards of four, and two drives are left that have all that the record names.
+#[test]
+fn a_drive_that_was_left_behind_stands_in_for_one_that_goes() {
+    const BYTES: usize = 300_000;
+    for (parts, loses_drive) in [(None, true), (Some(1), true), (Some(2), false)] {
+        let tamper = Rc::new(LeftBehind { loses_drive, ..LeftBehind::default() });
+        let setting = Setting { tamper: Some(tamper.clone()), ..Setting::default() };
+        tell(1, setting, async move |story: &Story| {
+            match parts {
+                Some(parts) => story.upload("key", parts, BYTES).await,
+                None => story.put("key", BYTES).await.expect("it is acknowledged"),
+            }
+            assert_eq!(story.read("key", parts.unwrap_or(1), BYTES).await, Ok(()));
+        });
+        assert_eq!(tamper.payloads.borrow().len() as u32, parts.unwrap_or(1));
+    }
 }

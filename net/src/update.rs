@@ -12,6 +12,7 @@
 use std::hash::{Hash, Hasher};
 
 use basalt_engine::generation::{self, Next};
+use basalt_engine::record::Record;
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Slot};
@@ -255,6 +256,12 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
                 Some(Certificate { slot: confirming.slot, operation })
             }
         }
+    }
+
+    /// After [`Outcome::Ended`]: the record, where it is decided and all that lacks is drives that have its shards.
+    pub fn short_of_shards(&self) -> Option<&Record> {
+        let record = &self.own.record;
+        (self.certificate()?.operation == record.operation()).then_some(record)
     }
 
     fn all(&self) -> DriveSet {

@@ -1,5 +1,5 @@
 //! `cargo xtask upgrade`: four nodes of the released server are replaced by this one under load, first to last, as
-//! docs/operations.md tells operators to. No request may fail, and nothing may be lost or come back.
+//! docs/operations.md tells operators to. No request may fail ([`load`]), and nothing may be lost or come back.
 //!
 //! The story goes on when the writers have done all kinds of work in the state that it has reached, not after a time.
 
@@ -104,7 +104,15 @@ fn upgrade(fleet: &mut Fleet, old: &Path, new: &Path, seed: u64) -> Result<Strin
     fleet.kill(fleet.nodes())?;
     start_all(fleet)?;
     writers.iter_mut().try_for_each(Writer::read_everything).context("after a restart")?;
-    Ok(format!("{requests} requests, none failed"))
+    let again = balancer.sent_again.load(SeqCst);
+    // Each writer may be caught once by each node that stops; anything more is another fault.
+    ensure!(again <= (WRITERS * changes(old, new).len()) as u64, "{again} writes were refused");
+    Ok(format!("{requests} requests, none failed; {again} sent again to the released server"))
+}
+
+/// Which node goes over to which program. One goes back in between.
+fn changes<'a>(old: &'a Path, new: &'a Path) -> [(usize, &'a Path); 6] {
+    [(0, new), (1, new), (0, old), (0, new), (2, new), (3, new)]
 }
 
 fn start_all(fleet: &mut Fleet) -> Result<()> {
@@ -132,7 +140,7 @@ impl Story<'_> {
 
     fn tell(&self, fleet: &mut Fleet, old: &Path, new: &Path) -> Result<()> {
         self.await_round()?;
-        for (node, program) in [(0, new), (1, new), (0, old), (0, new), (2, new), (3, new)] {
+        for (node, program) in changes(old, new) {
             let name = if program == old { "the released server" } else { "this one" };
             println!("node {} goes over to {name}", node + 1);
             let mut client = fleet.launches[node].client(LIMIT);
@@ -146,6 +154,7 @@ impl Story<'_> {
             self.await_round()?;
             ensure!(all_have_format(fleet, 1)?, "a drive left format 1 before the last node came");
             fleet.launches[node].program = program.to_owned();
+            self.balancer.set_released(node, program == old);
             fleet.start([node])?;
             fleet.await_ready(LIMIT)?;
             self.balancer.set_serving(node, true);

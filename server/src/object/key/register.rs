@@ -379,6 +379,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                                 .map_err(unknown)?;
                         }
                     }
+                    if let Some(record) = update.short_of_shards() {
+                        Box::pin(self.make_up_shards(set, key, record)).await;
+                    }
                     let ground = self.ground(set, key).await.map_err(unknown)?;
                     self.claim(set, unnamed, ground.epoch).await.map_err(unknown)?;
                     update.resume(ground);

@@ -1,19 +1,24 @@
 //! Whether the shards of payloads can be reached, wherever they lie, and stay within reach.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Runtime;
-use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
+use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
 use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::quorum::shards_to_acknowledge_degraded;
+use futures_channel::oneshot;
+use futures_util::future::select;
 
 use crate::object::store::Store;
 
 /// How long drives may take to say what they hold.
 const DEADLINE: Duration = Duration::from_secs(5);
+/// How long a writer waits for shards to be rebuilt.
+const MAKING_UP_MAX: Duration = Duration::from_secs(10);
 
 /// How drives are asked for payloads.
 struct Question<M> {
@@ -38,6 +43,26 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Whether as many shards of each payload are durable as an acknowledgement needs at least.
     pub(in crate::object) async fn may_be_acknowledged(&self, record: &Record) -> bool {
         self.has_shards(record.payloads(), Question::HOLDS, shards_to_acknowledge).await
+    }
+
+    /// Rebuilds what the drives that answer lack of a decided record, for a writer who cannot acknowledge it: a drive
+    /// that was left behind while staging stands in for one that has gone since. The writer counts them anew.
+    pub(in crate::object) async fn make_up_shards(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: &Record,
+    ) {
+        let store = self.for_records();
+        let (key, record) = (key.clone(), record.clone());
+        let (rebuilding, rebuilt) = oneshot::channel::<()>();
+        self.runtime().spawn(async move {
+            let drives = store.digests(set, &key).await.into_keys().collect();
+            let payloads: Vec<Layout> = record.payloads().collect();
+            store.complete_shards(set, &key, &record, &payloads, &drives).await;
+            drop(rebuilding);
+        });
+        select(rebuilt, pin!(self.runtime().sleep(MAKING_UP_MAX))).await;
     }
 
     /// Has drives keep payloads that somebody is about to read, whatever becomes of their object. Whether k shards

@@ -37,6 +37,8 @@ const STEP_DEADLINE: Duration = Duration::from_secs(10);
 /// How long the late ones are waited for where fewer shards are safe than an acknowledgement asks for, but as
 /// many as it makes do with. A drive that is merely busy gets there.
 const LATE_SHARDS: Duration = Duration::from_secs(1);
+/// How long a drive that is late for once is waited for before it is left behind.
+const BEFORE_LEAVING: Duration = Duration::from_millis(200);
 
 /// One run of every shard: a checksum block, then up to [`RUN_BLOCKS`] data blocks.
 pub(in crate::object) struct Window {
@@ -118,9 +120,10 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
             operation,
             length_blocks,
         });
-        self.gather(&mut asked).await;
+        let opened = self.gather(&mut asked).await;
+        self.require(opened)?;
         // Nothing can be written to a drive that has not made room.
-        self.alive -= asked.open;
+        self.leave_behind(asked).await;
         self.require(self.alive)
     }
 
@@ -229,12 +232,20 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         self.alive & self.behind.iter().fold(DriveSet::EMPTY, open)
     }
 
-    /// Leaves the drives behind that lack the oldest window, as soon as the others are enough.
     async fn end_oldest_behind(&mut self) {
-        let Some(InFlight { mut asked, .. }) = self.behind.pop_front() else { return };
+        if let Some(InFlight { asked, .. }) = self.behind.pop_front() {
+            self.leave_behind(asked).await;
+        }
+    }
+
+    /// Goes on without the drives that have not answered, once the others are enough. Their whole shards will have to be
+    /// rebuilt, so those against which nothing is known are given a while longer.
+    async fn leave_behind(&mut self, mut asked: Asked) {
         let start = self.store.runtime().now();
         while !asked.open.is_empty() {
-            let until = start.plus(self.grace(self.alive - asked.open));
+            let all_rest = (asked.open & self.alive).is_subset(self.store.resting(self.set));
+            let least = if all_rest { Duration::ZERO } else { BEFORE_LEAVING };
+            let until = start.plus(self.grace(self.alive - asked.open).max(least));
             let Some((drive, reply)) = self.store.next_answer(&mut asked, until).await else {
                 break;
             };
