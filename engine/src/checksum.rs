@@ -26,6 +26,8 @@
 //! | 4088..4096 | CRC64-NVME of bytes 0..4088 |
 
 mod crc64;
+#[cfg(target_arch = "x86_64")]
+mod folding;
 
 use std::ops::Range;
 
@@ -54,6 +56,16 @@ pub fn crc64(bytes: &[u8]) -> u64 {
     crc_fast::checksum(CrcAlgorithm::Crc64Nvme, bytes)
 }
 
+/// [`crc64`] of one block.
+fn block_crc(block: &[u8]) -> u64 {
+    let block: &[u8; BLOCK_BYTES] = block.try_into().expect("a whole block");
+    #[cfg(target_arch = "x86_64")]
+    if let Some(crc) = folding::crc(block) {
+        return crc;
+    }
+    crc64(block)
+}
+
 /// The checksum of a shard (or copy) that rides in the journal.
 pub fn small_shard(payload: PayloadId, shard: usize, bytes: &[u8]) -> u64 {
     assert!(bytes.len() as u64 <= SMALL_SHARD_BYTES_MAX, "a small shard of {} bytes", bytes.len());
@@ -69,10 +81,33 @@ pub fn is_small_shard(payload: PayloadId, bytes: &[u8], checksum: u64) -> bool {
 /// Fills in the checksum block of a run: `buffer` holds one block of space for it and then the
 /// data blocks of run `run` of the shard.
 pub fn seal_run(buffer: &mut Buffer, payload: PayloadId, shard: usize, run: u64) {
+    let blocks = 0..buffer.len() / BLOCK_BYTES - 1;
+    seal_blocks(buffer, payload, shard, run, blocks);
+}
+
+/// [`seal_run`] in steps, for who has just made the data blocks `blocks`. They come in order; the last seal the run.
+pub fn seal_blocks(
+    buffer: &mut Buffer,
+    payload: PayloadId,
+    shard: usize,
+    run: u64,
+    blocks: Range<usize>,
+) {
     let (head, data) = buffer.split_at_mut(BLOCK_BYTES);
     let count = data.len() / BLOCK_BYTES;
     assert!(count > 0 && count as u64 <= RUN_BLOCKS, "a run of {count} blocks");
-    head.fill(0);
+    if blocks.start == 0 {
+        head.fill(0);
+    }
+    let place = Place::new(payload, shard);
+    for at in blocks.clone() {
+        let block = &data[at * BLOCK_BYTES..][..BLOCK_BYTES];
+        let checksum = place.checksum(block, run * RUN_BLOCKS + at as u64);
+        head[CHECKSUMS_AT + at * 8..][..8].copy_from_slice(&checksum.to_le_bytes());
+    }
+    if blocks.end < count {
+        return;
+    }
     head[..8].copy_from_slice(MAGIC);
     head[8..10].copy_from_slice(&FORMAT.to_le_bytes());
     let shard_stored = u16::try_from(shard).expect("a set has few shards");
@@ -80,12 +115,6 @@ pub fn seal_run(buffer: &mut Buffer, payload: PayloadId, shard: usize, run: u64)
     head[12..16].copy_from_slice(&u32::try_from(count).expect("below 257").to_le_bytes());
     head[16..32].copy_from_slice(&payload.0.to_le_bytes());
     head[32..40].copy_from_slice(&run.to_le_bytes());
-    let place = Place::new(payload, shard);
-    let indexes = run * RUN_BLOCKS..;
-    let slots = head[CHECKSUMS_AT..].chunks_exact_mut(8);
-    for ((block, index), slot) in data.chunks_exact(BLOCK_BYTES).zip(indexes).zip(slots) {
-        slot.copy_from_slice(&place.checksum(block, index).to_le_bytes());
-    }
     let own = crc64(&head[..OWN_CRC_AT]);
     head[OWN_CRC_AT..].copy_from_slice(&own.to_le_bytes());
 }
@@ -254,7 +283,7 @@ impl Place {
         avalanche(self.0 ^ block)
     }
     fn checksum(self, block: &[u8], index: u64) -> u64 {
-        crc64(block) ^ self.mix(index)
+        block_crc(block) ^ self.mix(index)
     }
 }
 

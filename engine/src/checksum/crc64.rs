@@ -7,7 +7,7 @@
 use crc_fast::{CrcAlgorithm, Digest};
 
 /// The polynomial, its highest power first in the lowest bit.
-const POLYNOMIAL: u64 = 0x9a6c_9329_ac4b_c9b5;
+pub(super) const POLYNOMIAL: u64 = 0x9a6c_9329_ac4b_c9b5;
 /// A block has 2^15 bits.
 const BLOCK_BITS_LOG: u32 = crate::units::BLOCK_BYTES.ilog2() + 3;
 
@@ -27,6 +27,13 @@ impl Crc64 {
         let bytes = self.0.to_le_bytes();
         let images = bytes.iter().zip(&PAST_BLOCK).map(|(byte, images)| images[usize::from(*byte)]);
         self.0 = images.fold(crc, |sum, image| sum ^ image);
+    }
+
+    /// Adds whole blocks.
+    pub fn add_blocks(&mut self, blocks: &[u8]) {
+        blocks
+            .chunks(crate::units::BLOCK_BYTES)
+            .for_each(|block| self.add_block(super::block_crc(block)));
     }
 
     pub fn finish(&self) -> u64 {

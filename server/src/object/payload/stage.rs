@@ -2,7 +2,7 @@
 //! drives, before anything is proposed.
 //!
 //! A body is taken in stripes of `data_shards * unit_bytes` bytes. Data bytes are copied once, from
-//! the connection's buffer into the shard's; parity is computed stripe by stripe while the data is
+//! the connection's buffer into the shard's; parity and checksums are computed stripe by stripe while the data is
 //! still in cache. The drives write from these buffers, and the body is hashed in them meanwhile or
 //! afterwards, when other bodies can go along.
 //!
@@ -348,18 +348,21 @@ impl<'a> Windows<'a> {
         while intake.remaining() > 0 && at < RUN_DATA_BYTES {
             let piece = piece_bytes(layout, intake.remaining());
             fill_stripe(layout, intake, &mut shards, at..at + piece).await?;
+            let made = at / BLOCK_BYTES..(at + piece).div_ceil(BLOCK_BYTES);
             at += piece;
+            for (index, shard) in shards.iter_mut().enumerate() {
+                // The last block of a shard is padded with zeros.
+                shard.as_mut()[at..made.end * BLOCK_BYTES].fill(0);
+                let number = checksum_shard(layout, index);
+                checksum::seal_blocks(&mut shard.0, layout.payload, number, self.run, made.clone());
+            }
         }
-        // The last block of a shard is padded with zeros.
-        for shard in &mut shards {
-            shard.as_mut()[at..].fill(0);
-        }
-        let mut shards: Vec<Buffer> = shards.into_iter().map(|shard| shard.0).collect();
-        for (index, buffer) in shards.iter_mut().enumerate() {
-            let shard = checksum_shard(layout, index);
-            checksum::seal_run(buffer, layout.payload, shard, self.run);
-        }
-        let shards: Vec<SharedBuffer> = shards.into_iter().map(SharedBuffer::from).collect();
+        assert_eq!(
+            1 + at.div_ceil(BLOCK_BYTES) as u64,
+            blocks.0,
+            "every block of the run is sealed"
+        );
+        let shards: Vec<SharedBuffer> = shards.into_iter().map(|shard| shard.0.into()).collect();
         let data: Vec<Bytes> =
             shards.iter().map(|shard| shard.bytes().slice(BLOCK_BYTES..)).collect();
         let runs: Vec<RunChecksums> = shards[..usize::from(layout.data_shards)]
