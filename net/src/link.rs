@@ -6,6 +6,9 @@
 //! the connection; a side that has nothing to say says so every [`ALIVE_INTERVAL`]. What was said while
 //! this core itself did not run still waits to be read, so that time is nobody's silence.
 //!
+//! Payload is sent from, and received into, the buffers of drives, and checked once: that of asks here, against the
+//! checksums which its blocks got when they were made; that of answers by whoever reads it.
+//!
 //! The queue is bounded by what the other side was granted: requests by the credit of the handshake,
 //! answers by the requests.
 
@@ -18,10 +21,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use basalt_engine::buffer::Buffer;
-use basalt_engine::checksum::{Crc64, crc64};
+use basalt_engine::checksum::{Crc64, RunChecksums, crc64};
 use basalt_engine::request::{ListEntry, Reply};
 use basalt_engine::seam::{Moment, Runtime};
-use basalt_engine::units::{BlockCount, DriveIndex};
+use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use futures_util::task::AtomicWaker;
@@ -29,7 +32,7 @@ use futures_util::task::AtomicWaker;
 use crate::wire::Malformed;
 use crate::wire::frame::{HEADER_BYTES, Header, Kind};
 use crate::wire::message::{
-    self, ArrivedAnswers, ArrivedAsk, Asked, Body, Call, CallAnswer, Packed,
+    self, ArrivedAnswers, ArrivedAsk, Asked, Body, Call, CallAnswer, Packed, VERSION_OF_ONE_CHECK,
 };
 
 /// Without a word from the other side for so long, it counts as gone.
@@ -40,9 +43,11 @@ pub const ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const LOOK: Duration = Duration::from_millis(250);
 /// Received and not yet looked at.
 const INCOMING_BYTES: usize = 64 << 10;
+/// So much after a frame with payload: that of the next is to go straight to its buffers.
+const BETWEEN_PAYLOADS_BYTES: usize = 2 << 10;
 /// Answers of one frame, and the length from which on it takes no more of them.
 const ANSWERS_MAX: usize = 64;
-const ANSWERS_BYTES: usize = 1 << 20;
+const ANSWERS_BYTES: usize = 4 << 20;
 /// What one call writes at most.
 const WRITE_BYTES: usize = 4 << 20;
 
@@ -331,7 +336,13 @@ fn listed_length(entry: &ListEntry) -> usize {
 /// Adds the parts of a frame and says how long it is.
 fn push_frame(parts: &mut Vec<Bytes>, kind: Kind, version: u8, packed: Packed) -> usize {
     let mut crc = Crc64::default();
-    packed.payload.iter().for_each(|part| crc.add(part));
+    match kind {
+        Kind::Ask => packed.payload.iter().for_each(|run| add_run(&mut crc, run)),
+        _ if is_checked(kind, version) => {
+            packed.payload.iter().for_each(|part| crc.add_blocks(part))
+        }
+        _ => {}
+    }
     let payload_bytes = packed.payload.iter().map(Bytes::len).sum();
     let header = Header::of(kind, version, &packed.body, payload_bytes, crc.finish());
     let length = HEADER_BYTES + packed.body.len() + payload_bytes;
@@ -343,18 +354,38 @@ fn push_frame(parts: &mut Vec<Bytes>, kind: Kind, version: u8, packed: Packed) -
     length
 }
 
+/// Whether the header has a checksum of the payload.
+fn is_checked(kind: Kind, version: u8) -> bool {
+    kind == Kind::Ask || version < VERSION_OF_ONE_CHECK
+}
+
+/// Adds a run to be written. Where it is sealed its data blocks need no second look.
+fn add_run(crc: &mut Crc64, run: &[u8]) {
+    let (head, data) = run.split_at(BLOCK_BYTES);
+    crc.add_blocks(head);
+    let blocks = (data.len() / BLOCK_BYTES) as u64;
+    match RunChecksums::parse(head) {
+        Ok(known) if known.blocks() == blocks => {
+            known.crcs(0..blocks).for_each(|block| crc.add_block(block))
+        }
+        _ => crc.add_blocks(data),
+    }
+}
+
 /// Bytes that came and were not looked at yet.
 struct Incoming<'a, R, S> {
     stream: &'a S,
     shared: &'a Shared<R>,
     buffer: Box<[u8]>,
     waiting: std::ops::Range<usize>,
+    /// How much of the buffer is read into.
+    ahead_bytes: usize,
 }
 
 impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
     fn new(stream: &'a S, shared: &'a Shared<R>) -> Self {
         let buffer = vec![0; INCOMING_BYTES].into_boxed_slice();
-        Self { stream, shared, buffer, waiting: 0..0 }
+        Self { stream, shared, buffer, waiting: 0..0, ahead_bytes: INCOMING_BYTES }
     }
 
     /// The next frame; `None` for one that only says that the other side lives.
@@ -362,6 +393,8 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         let mut header = [0; HEADER_BYTES];
         self.fill(&mut header).await?;
         let header = Header::decode(&header, version)?;
+        self.ahead_bytes =
+            if header.payload_bytes > 0 { BETWEEN_PAYLOADS_BYTES } else { INCOMING_BYTES };
         let mut body = Body::with_capacity(header.body_bytes as usize);
         body.resize(header.body_bytes as usize, 0);
         self.fill(&mut body).await?;
@@ -404,7 +437,9 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         for length in segments {
             let mut buffer = Buffer::unwritten(*length);
             self.fill(&mut buffer).await?;
-            crc.add(&buffer);
+            if is_checked(header.kind, header.version) {
+                crc.add_blocks(&buffer);
+            }
             buffers.push(buffer);
         }
         match crc.finish() == header.payload_crc {
@@ -424,12 +459,12 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
             if target.is_empty() {
                 return Ok(());
             }
-            if target.len() >= INCOMING_BYTES {
+            if target.len() >= self.ahead_bytes {
                 let count = self.stream.read(target).await?;
                 self.heard(count)?;
                 target = &mut target[count..];
             } else {
-                let count = self.stream.read(&mut self.buffer).await?;
+                let count = self.stream.read(&mut self.buffer[..self.ahead_bytes]).await?;
                 self.heard(count)?;
                 self.waiting = 0..count;
             }
