@@ -17,7 +17,9 @@ use basalt_tests::world::fleet::{self, Fleet, Spread};
 use basalt_tests::world::mailbox::{Wire, Wires};
 use basalt_tests::world::node::{self, Growth, Machine, SimStore};
 use basalt_tests::world::place::Place;
+use basalt_tests::world::story::{Setting, Story, tell};
 use bytes::Bytes;
+use futures_util::future::join_all;
 
 const NODES: usize = 4;
 const DRIVES: usize = 16;
@@ -64,6 +66,35 @@ fn a_slow_or_missing_drive_is_hardly_felt() {
         println!("{state:?}: PUT {puts:.2?}, GET {gets:.2?} times; {now:?}");
         assert!(puts.iter().all(|times| *times <= put), "{state:?}: PUT {puts:.2?}");
         assert!(gets.iter().all(|times| *times <= get), "{state:?}: GET {gets:.2?}");
+    }
+}
+
+/// All drives are now fast and now thirty times as slow, and any of them may take a hundred times as long for a read.
+#[test]
+fn a_healthy_set_is_not_decoded_however_busy_it_is() {
+    for readers in [1, 16] {
+        let latency = Latency { slow_ppm: 20_000, ..Latency::default() };
+        let setting = Setting {
+            drives: DRIVES,
+            parity: PARITY,
+            latency: latency.clone(),
+            ..Setting::default()
+        };
+        let windows = tell(7, setting, async move |story: &Story| {
+            let (world, store) = (&story.world, story.store());
+            puts(world, &store, "large", LARGE_BYTES, 32).await;
+            story.pass(Duration::from_secs(60)).await;
+            for times in [1, 30, 1, 5].into_iter().cycle().take(128 / readers) {
+                for place in &story.machine.places[0] {
+                    place.disk().expect("it was formatted").set_latency(latency.times(times));
+                }
+                join_all((0..readers).map(|_| gets(world, &store, "large", 32))).await;
+            }
+            store.windows()
+        });
+        println!("{readers} readers: {windows:?}");
+        assert_eq!((windows.read, windows.rebuilt_missing), (4096, 0));
+        assert!(windows.rebuilt_slow * 1000 < windows.read, "{windows:?}");
     }
 }
 

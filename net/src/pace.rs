@@ -50,6 +50,11 @@ pub enum Work {
 impl Work {
     const COUNT: usize = Self::WriteLarge as usize + 1;
 
+    /// Who is slow at that is told by [`crate::lag`], and does not rest for it.
+    pub fn is_read(self) -> bool {
+        matches!(self, Self::ReadSmall | Self::ReadLarge)
+    }
+
     pub fn of(request: &Request) -> Self {
         let sized = |bytes: u64, small, large| if bytes <= SMALL_BYTES { small } else { large };
         match request {
@@ -101,7 +106,8 @@ impl Pace {
         if self.answers >= LOOK_AFTER {
             self.look();
         }
-        if took >= SLOW_MIN && took > self.usual[work as usize].duration().mul_f32(SLOW_FACTOR) {
+        let usual = self.usual[work as usize];
+        if !work.is_read() && took >= SLOW_MIN && took > usual.duration().mul_f32(SLOW_FACTOR) {
             self.judge(drive, work, now);
         }
     }
@@ -109,6 +115,10 @@ impl Pace {
     /// These drives have not answered although they were waited for, for so long. Who rests
     /// was not.
     pub fn late(&mut self, drives: DriveSet, work: Work, waited: Duration, now: Moment) {
+        // A set may be so busy that nobody waits for as long as is usual.
+        if self.usual(work).is_some_and(|usual| waited < usual) {
+            return;
+        }
         for drive in (drives - self.resting(now)).iter() {
             self.drives[usize::from(drive.0)].takes[work as usize].add_late(waited);
             self.judge(drive, work, now);

@@ -30,6 +30,7 @@ pub use api::*;
 pub use bucket::exempt::Exempt;
 pub use error::{Error, Result};
 pub use get::ObjectBody;
+pub use payload::read::WindowCounts;
 #[cfg(test)]
 pub(crate) use payload::stage::Whole;
 pub use payload::unnamed::Renewal;

@@ -254,7 +254,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 
     /// What this core counted so far.
     pub fn counts(&self) -> Counts {
-        Counts { audits: self.inner.audits.sent(), ..self.inner.tally.counts() }
+        Counts {
+            audits: self.inner.audits.sent(),
+            windows: self.store().windows(),
+            ..self.inner.tally.counts()
+        }
     }
 
     /// Returns when no account of a request would be lost any more if the process ended, or after a while.

@@ -297,10 +297,19 @@ impl Teller<'_> {
             ("minio_s3_traffic_sent_bytes", "Bytes sent.", counts.sent_bytes),
             ("basalt_drive_requests_total", "Requests to drives.", counts.drive_requests),
             ("basalt_node_frames_sent_total", "Frames to other nodes.", counts.frames),
+            (
+                "basalt_read_windows_total",
+                "Windows of payload that were read.",
+                counts.windows.read,
+            ),
         ] {
             text.family(name, help, "counter");
             text.sample(name, &[server], count);
         }
+        let name = "basalt_read_windows_rebuilt_total";
+        text.family(name, "Those of which shards were rebuilt from others.", "counter");
+        text.sample(name, &[("cause", &"missing"), server], counts.windows.rebuilt_missing);
+        text.sample(name, &[("cause", &"slow"), server], counts.windows.rebuilt_slow);
         for (name, help, bytes) in [
             ("basalt_index_memory_bytes", "Memory of the drives' indexes.", counts.index_bytes),
             ("basalt_index_memory_limit_bytes", "What they may take.", counts.index_bytes_max),

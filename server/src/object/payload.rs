@@ -1,7 +1,8 @@
 //! The bytes of objects, from the body of a PUT to shards on drives and back: how they are spread ([`layout`]), taken in
-//! and made durable ([`stage`], [`shards`]), read ([`read`]) and rebuilt ([`rebuild`]).
+//! and made durable ([`stage`], [`shards`]), read ([`window`], [`read`], [`gathered`]) and rebuilt ([`rebuild`]).
 
 pub(super) mod admission;
+mod gathered;
 pub(super) mod hashing;
 pub(super) mod layout;
 pub(super) mod manifest;
@@ -11,3 +12,4 @@ pub(super) mod rebuild;
 pub(super) mod shards;
 pub(super) mod stage;
 pub(super) mod unnamed;
+pub(super) mod window;

@@ -1,6 +1,6 @@
 //! One core's view of the object store: its seams, the deployment, and what it knows of the sets.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use super::key::asking::Asking;
 use super::payload::admission::Admission;
 use super::payload::hashing::Hashing;
 use super::payload::layout::Spread;
+use super::payload::read::WindowCounts;
 use super::repair::lost::Missed;
 use super::upload::family::Ending;
 
@@ -83,7 +84,7 @@ struct Core<M, R> {
     /// The incarnations that buckets had when they were looked at last. Nothing goes through them in
     /// order.
     buckets: RefCell<AHashMap<String, Known>>,
-    degraded_reads: Cell<u64>,
+    windows: RefCell<WindowCounts>,
     missed: RefCell<Missed>,
     unfinished: RefCell<Unfinished>,
     confirmed: RefCell<Confirmed>,
@@ -147,7 +148,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             homes,
             candidates: RefCell::new(vec![DriveSet::EMPTY; sets]),
             buckets: RefCell::default(),
-            degraded_reads: Cell::new(0),
+            windows: RefCell::default(),
             missed: RefCell::default(),
             unfinished: RefCell::default(),
             confirmed: RefCell::new(Confirmed::new(sets)),
@@ -388,7 +389,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self.core.unfinished
     }
 
-    pub(super) fn count_degraded_read(&self) {
-        self.core.degraded_reads.set(self.core.degraded_reads.get() + 1);
+    /// What this core has read.
+    pub fn windows(&self) -> WindowCounts {
+        *self.core.windows.borrow()
+    }
+
+    pub(super) fn count_windows(&self, count: impl FnOnce(&mut WindowCounts)) {
+        count(&mut self.core.windows.borrow_mut());
     }
 }

@@ -4,7 +4,7 @@
 //! each answer is timed when it arrives, whether or not anybody still waits for it. [`Store::run`] moves the
 //! questions of a machine of the slot protocol to the drives, and the answers back.
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,11 +15,12 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
 use basalt_net::budget::Budget;
 use basalt_net::exchange::{Exchange, Step};
+use basalt_net::lag::{Lag, Repute};
 use basalt_net::mailbox::{Mailbox, Question, Replies, Watch};
 use basalt_net::node::NodeIndex;
 use basalt_net::pace::{Pace, Work};
 use basalt_net::quorum::Quorums;
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, FutureExt, select};
 use smallvec::{SmallVec, smallvec};
 
 use crate::object::api::StorageClass;
@@ -40,15 +41,13 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// The longest wait for an answer that could be done without, of a drive that writes.
 pub(in crate::object) const PATIENCE_MAX: Duration = Duration::from_millis(50);
 
-/// The least and the longest wait for late answers. What is cut off too soon costs: shards have to be rebuilt,
-/// objects are spread over fewer drives, others are asked in vain.
-fn bounds(work: Work) -> (Duration, Duration) {
-    let (least, longest) = match work {
-        Work::Look => (2, PATIENCE_MAX),
-        Work::Step | Work::WriteSmall | Work::WriteLarge => (5, PATIENCE_MAX),
-        Work::ReadSmall | Work::ReadLarge => (2, Duration::from_millis(200)),
-    };
-    (Duration::from_millis(least), longest)
+/// The least wait for late answers. What is cut off too soon costs: shards have to be rebuilt, objects are spread over
+/// fewer drives, others are asked in vain.
+fn patience_min(work: Work) -> Duration {
+    Duration::from_millis(match work {
+        Work::Look | Work::ReadSmall | Work::ReadLarge => 2,
+        Work::Step | Work::WriteSmall | Work::WriteLarge => 5,
+    })
 }
 
 /// What a core knows of how fast drives answer.
@@ -56,6 +55,7 @@ pub(in crate::object) struct Asking<R> {
     clock: R,
     /// By set.
     paces: RefCell<Vec<Pace>>,
+    lags: RefCell<Vec<Lag>>,
     budget: RefCell<Budget>,
     /// Runs of shards that are being written, by set and drive.
     writing: RefCell<Vec<[u32; SET_DRIVES_MAX]>>,
@@ -65,16 +65,40 @@ impl<R: Runtime> Asking<R> {
     pub(in crate::object) fn new(clock: R, quorums: &[Quorums]) -> Rc<Self> {
         let paces = quorums.iter().map(|quorums| Pace::new(*quorums)).collect();
         let writing = RefCell::new(vec![[0; SET_DRIVES_MAX]; quorums.len()]);
-        Rc::new(Self { clock, paces: RefCell::new(paces), budget: RefCell::default(), writing })
+        let lags = RefCell::new(quorums.iter().map(|quorums| Lag::new(quorums.drives)).collect());
+        Rc::new(Self {
+            clock,
+            paces: RefCell::new(paces),
+            lags,
+            budget: RefCell::default(),
+            writing,
+        })
     }
 
     fn with<T>(&self, set: SetIndex, with: impl FnOnce(&mut Pace, Moment) -> T) -> T {
         with(&mut self.paces.borrow_mut()[usize::from(set.0)], self.clock.now())
     }
-}
 
-impl<R> Asking<R> {
+    fn lag(&self, set: SetIndex) -> RefMut<'_, Lag> {
+        RefMut::map(self.lags.borrow_mut(), |lags| &mut lags[usize::from(set.0)])
+    }
+
+    fn repute(&self, set: SetIndex, work: Work) -> (Repute, Moment) {
+        self.with(set, |pace, now| {
+            (
+                Repute {
+                    usual: pace.usual(work).unwrap_or(PATIENCE_MAX),
+                    resting: pace.resting(now),
+                },
+                now,
+            )
+        })
+    }
+
     fn begin(&self, question: &Question) {
+        if question.work.is_read() {
+            self.lag(question.set).asked(question.open, question.sent);
+        }
         if question.work == Work::WriteLarge {
             let writing = &mut self.writing.borrow_mut()[usize::from(question.set.0)];
             question.open.iter().for_each(|drive| writing[usize::from(drive.0)] += 1);
@@ -90,15 +114,23 @@ impl<R> Asking<R> {
 
 impl<R: Runtime> Watch for Asking<R> {
     fn answered(&self, question: &Question, drive: DriveIndex, reply: &Reply) {
+        if matches!(reply, Reply::Failed(DriveError::Unavailable { .. })) {
+            return self.unanswered(question, drive);
+        }
         self.end(question, drive);
-        self.with(question.set, |pace, now| match reply {
-            Reply::Failed(DriveError::Unavailable { .. }) => pace.failed(drive, now),
-            _ => pace.answered(drive, question.work, now.since(question.sent), now),
-        });
+        let Question { set, work, sent, .. } = *question;
+        self.with(set, |pace, now| pace.answered(drive, work, now.since(sent), now));
+        if work.is_read() {
+            let (repute, now) = self.repute(set, work);
+            self.lag(set).answered(drive, sent, repute, now);
+        }
     }
 
     fn unanswered(&self, question: &Question, drive: DriveIndex) {
         self.end(question, drive);
+        if question.work.is_read() {
+            self.lag(question.set).failed(drive);
+        }
         self.with(question.set, |pace, now| pace.failed(drive, now));
     }
 }
@@ -118,11 +150,16 @@ impl Asked {
         Self { replies: Replies::none(), set, work: Work::Look, sent: now, open: DriveSet::EMPTY }
     }
 
-    /// This question and a later one of the same kind.
-    #[must_use]
-    pub(in crate::object) fn and(self, later: Self) -> Self {
-        let replies = self.replies.and(later.replies);
-        Self { replies, open: self.open | later.open, ..self }
+    /// Takes in a later question of the same kind.
+    pub(in crate::object) fn add(&mut self, later: Self) {
+        self.replies = std::mem::replace(&mut self.replies, Replies::none()).and(later.replies);
+        self.open |= later.open;
+    }
+
+    /// An answer that has come already.
+    pub(in crate::object) fn at_hand(&mut self) -> Option<(DriveIndex, Reply)> {
+        let answer = self.replies.next().now_or_never().flatten();
+        answer.inspect(|(drive, _)| self.open.remove(*drive))
     }
 }
 
@@ -192,9 +229,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     /// How long an answer is waited for that others could do without.
     pub(in crate::object) fn patience(&self, set: SetIndex, work: Work) -> Duration {
-        let (least, longest) = bounds(work);
         let usual = self.asking().with(set, |pace, _| pace.usual(work));
-        usual.map_or(longest, |usual| (usual * LATE_FACTOR).clamp(least, longest))
+        usual.map_or(PATIENCE_MAX, |usual| {
+            (usual * LATE_FACTOR).clamp(patience_min(work), PATIENCE_MAX)
+        })
     }
 
     /// Takes note that the drives which are still open were waited for in vain.
@@ -202,6 +240,27 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.asking().with(asked.set, |pace, now| {
             pace.late(asked.open, asked.work, now.since(asked.sent), now);
         });
+    }
+
+    /// Drives by how they give their shards.
+    pub(in crate::object) fn lag(
+        &self,
+        set: SetIndex,
+        which: impl FnOnce(&Lag) -> DriveSet,
+    ) -> DriveSet {
+        which(&self.asking().lag(set))
+    }
+
+    /// After how long a shard that was asked for is late, by what drives take just now.
+    pub(in crate::object) fn late_after(&self, asked: &Asked) -> Duration {
+        let (repute, now) = self.asking().repute(asked.set, asked.work);
+        self.asking().lag(asked.set).limit(repute, now)
+    }
+
+    /// Takes note that the shards which are still open were waited for in vain, from `since` on.
+    pub(in crate::object) fn note_waited(&self, asked: &Asked, since: Moment) {
+        let (repute, now) = self.asking().repute(asked.set, asked.work);
+        self.asking().lag(asked.set).waited(asked.open, since, repute, now);
     }
 
     /// Takes note of drives whose answers were of no use.
@@ -312,7 +371,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                     until = Until::OthersAreAsked(late, others);
                 }
                 Step::SendMore(requests) => {
-                    asked = asked.and(ask(requests));
+                    asked.add(ask(requests));
                     until = Until::Answered(self.runtime().now().plus(STEP_DEADLINE));
                 }
                 Step::Linger => {

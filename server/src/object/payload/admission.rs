@@ -83,6 +83,12 @@ impl Admission {
         .await
     }
 
+    /// Whether half of the room would be left after so many bytes.
+    pub(in crate::object) fn has_plenty(&self, bytes: u64) -> bool {
+        let state = self.state.borrow();
+        state.admitted_bytes + bytes <= state.limit_bytes / 2
+    }
+
     pub(in crate::object) fn is_waited_for(&self) -> bool {
         !self.state.borrow().line.is_empty()
     }

@@ -15,7 +15,7 @@ use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::layout::checksum_shard;
-use super::read::{self, Window};
+use super::window::{Fault, Window, rebuild};
 use crate::object::error::{Error, Result};
 use crate::object::store::Store;
 
@@ -116,8 +116,12 @@ impl<M: Mailbox, R: Runtime> Rebuild<'_, M, R> {
         let lacking: ShardSet = lacking.filter(|shard| shards[*shard].is_none()).collect();
         let needed = usize::from(self.layout.data_shards);
         if sound >= needed {
-            let rebuilt = read::rebuild(self.layout, &shards, lacking, window.shard_bytes());
-            rebuilt.into_iter().for_each(|(shard, bytes)| shards[shard] = Some(bytes));
+            let rebuilt = rebuild(self.layout, &shards, lacking, window.shard_bytes());
+            for (shard, bytes) in rebuilt {
+                // A small shard stays in its drive's memory for a while, and is to keep no buffer of a core.
+                let is_kept = self.layout.is_small();
+                shards[shard] = Some(if is_kept { Bytes::copy_from_slice(&bytes) } else { bytes });
+            }
             return shards;
         }
         // Who does not answer may have what is needed: it is not lost.
@@ -168,11 +172,11 @@ impl<M: Mailbox, R: Runtime> Rebuild<'_, M, R> {
                     shards[shard] = Some(bytes);
                     sound += 1;
                 }
-                Err(read::Fault::Wrong) if !self.is_wanted(shard) => {
+                Err(Fault::Wrong) if !self.is_wanted(shard) => {
                     store.report_wrong_shard(self.key, set, drive, layout.payload);
                 }
-                Err(read::Fault::Missing) => self.lame.insert(shard),
-                Err(read::Fault::Wrong) => {}
+                Err(Fault::Missing) => self.lame.insert(shard),
+                Err(Fault::Wrong) => {}
             }
         }
         (sound, unanswered)

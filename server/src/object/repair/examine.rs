@@ -14,7 +14,7 @@ use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use crate::object::error::Result;
-use crate::object::payload::read::{Fault, Window};
+use crate::object::payload::window::{Fault, Window};
 use crate::object::store::Store;
 use crate::object::version::VersionName;
 

@@ -1,0 +1,203 @@
+//! Which drives of a set give their shards so late that rebuilding them from others is the better way, as one core has
+//! seen it.
+//!
+//! Rebuilding costs processor time, and others' reads where everything is busy. So a drive is compared with its peers of
+//! the same moment, and *lags* only when it was far behind them several times in a row, each time about something that
+//! began after the time before: one stall is one strike, however many waited for it. A drive that lags is still sent one
+//! read at a time, for which nobody waits, and the first that it answers like its peers ends that.
+//!
+//! Nothing here is needed for correctness: whoever lags is asked where others do not suffice.
+
+use std::time::Duration;
+
+use basalt_engine::seam::Moment;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX};
+use smallvec::SmallVec;
+
+/// An answer is late that takes so many times as long as those of peers, longer than their longest of late, and at
+/// least `LATE_MIN`. One that takes half of that is like theirs.
+const LATE_FACTOR: u32 = 4;
+const LATE_MIN: Duration = Duration::from_millis(1);
+/// With each answer, one part in so many of the longest is forgotten.
+const REMEMBERED: u32 = 256;
+const STRIKES: u8 = 3;
+/// A drive that owes answers is tried again after this: they may have been lost.
+const TRY_AGAIN: Duration = Duration::from_secs(16);
+
+/// What is known of a set from earlier on, and from other work than reading ([`crate::pace`]).
+#[derive(Clone, Copy, Debug)]
+pub struct Repute {
+    /// What such a read takes.
+    pub usual: Duration,
+    /// For these, one strike is enough.
+    pub resting: DriveSet,
+}
+
+/// The drives of one set.
+#[derive(Clone, Debug)]
+pub struct Lag {
+    drives: Vec<Reads>,
+}
+
+#[derive(Clone, Copy, Default, Debug)]
+struct Reads {
+    /// Those that are not answered.
+    owed: u32,
+    asked: Moment,
+    /// Since when it owes answers and gives none.
+    silent_since: Moment,
+    /// What the last answer took, and the longest of late.
+    took: Duration,
+    longest: Duration,
+    strikes: u8,
+    struck: Moment,
+    has_failed: bool,
+}
+
+impl Lag {
+    pub fn new(drives: usize) -> Self {
+        Self { drives: vec![Reads::default(); drives] }
+    }
+
+    pub fn asked(&mut self, drives: DriveSet, now: Moment) {
+        for drive in drives.iter() {
+            let reads = self.of(drive);
+            if reads.owed == 0 {
+                reads.silent_since = now;
+            }
+            reads.owed += 1;
+            reads.asked = now;
+        }
+    }
+
+    pub fn answered(&mut self, drive: DriveIndex, sent: Moment, repute: Repute, now: Moment) {
+        let (reads, took) = (self.of(drive), now.since(sent));
+        *reads =
+            Reads { owed: reads.owed - 1, silent_since: now, took, has_failed: false, ..*reads };
+        reads.longest = took.max(reads.longest - reads.longest / REMEMBERED);
+        if took <= repute.usual || took <= self.limit(repute, now) / 2 {
+            self.of(drive).strikes = 0;
+        } else {
+            self.waited(DriveSet::one(drive), sent, repute, now);
+        }
+    }
+
+    /// In the place of an answer: the drive cannot be used now.
+    pub fn failed(&mut self, drive: DriveIndex) {
+        let reads = self.of(drive);
+        reads.owed -= 1;
+        reads.has_failed = true;
+    }
+
+    /// These drives were waited for in vain from `since` on.
+    pub fn waited(&mut self, drives: DriveSet, since: Moment, repute: Repute, now: Moment) {
+        if now.since(since) < self.limit(repute, now) {
+            return;
+        }
+        for drive in drives.iter() {
+            let reads = self.of(drive);
+            if since >= reads.struck {
+                let strikes = if repute.resting.contains(drive) { STRIKES } else { 1 };
+                (reads.strikes, reads.struck) = (reads.strikes.saturating_add(strikes), now);
+            }
+        }
+    }
+
+    /// After how long an answer is late just now. Half of the drives may be bad without changing that.
+    pub fn limit(&self, repute: Repute, now: Moment) -> Duration {
+        let allows = |reads: &Reads| {
+            let silent =
+                if reads.owed > 0 { now.since(reads.silent_since) } else { Duration::ZERO };
+            (reads.took.max(silent) * LATE_FACTOR).max(reads.longest)
+        };
+        let mut allowed: SmallVec<[Duration; SET_DRIVES_MAX]> =
+            self.drives.iter().map(allows).collect();
+        let (_, by_peers, _) = allowed.select_nth_unstable((self.drives.len() - 1) / 2);
+        (repute.usual * LATE_FACTOR).max(*by_peers).max(LATE_MIN)
+    }
+
+    /// Those that failed are among them.
+    pub fn lagging(&self) -> DriveSet {
+        self.those(|reads| reads.has_failed || reads.strikes >= STRIKES)
+    }
+
+    pub fn failing(&self) -> DriveSet {
+        self.those(|reads| reads.has_failed)
+    }
+
+    /// The drives that are given a read now, whether or not they lag.
+    pub fn to_try(&self, now: Moment) -> DriveSet {
+        self.those(|reads| reads.owed == 0 || now.since(reads.asked) >= TRY_AGAIN)
+    }
+
+    fn those(&self, are: impl Fn(&Reads) -> bool) -> DriveSet {
+        let drives = (0..).map(DriveIndex).zip(&self.drives);
+        drives.filter(|(_, reads)| are(reads)).map(|(drive, _)| drive).collect()
+    }
+
+    fn of(&mut self, drive: DriveIndex) -> &mut Reads {
+        &mut self.drives[usize::from(drive.0)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REPUTE: Repute = Repute { usual: Duration::from_millis(1), resting: DriveSet::EMPTY };
+    const LAST: DriveIndex = DriveIndex(3);
+
+    fn at(millis: u64) -> Moment {
+        Moment(0).plus(Duration::from_millis(millis))
+    }
+
+    /// Four drives are asked at `sent`, and take so many milliseconds.
+    fn read(lag: &mut Lag, sent: u64, takes: [u64; 4]) {
+        lag.asked(DriveSet::all(4), at(sent));
+        for (drive, took) in (0..).map(DriveIndex).zip(takes) {
+            lag.answered(drive, at(sent), REPUTE, at(sent + took));
+        }
+    }
+
+    #[test]
+    fn who_is_late_again_and_again_lags_until_it_answers_like_its_peers() {
+        let mut lag = Lag::new(4);
+        for (round, took) in (0..).zip([10, 10, 1, 10, 10, 10]) {
+            assert_eq!(lag.lagging(), DriveSet::EMPTY, "round {round}");
+            read(&mut lag, 100 * round, [1, 1, 1, took]);
+        }
+        read(&mut lag, 600, [1, 1, 1, 3]);
+        assert_eq!(lag.lagging(), DriveSet::one(LAST));
+        read(&mut lag, 700, [1, 1, 1, 2]);
+        assert_eq!(lag.lagging(), DriveSet::EMPTY);
+    }
+
+    #[test]
+    fn what_is_slow_everywhere_is_nobodys_fault() {
+        let mut lag = Lag::new(4);
+        (0..10).for_each(|round| read(&mut lag, 1000 * round, [100, 200, 300, 400]));
+        lag.asked(DriveSet::all(4), at(10_000));
+        for since in (10_000..20_000).step_by(1000) {
+            lag.waited(DriveSet::all(4), at(since), REPUTE, at(since + 1000));
+        }
+        assert_eq!(lag.lagging(), DriveSet::EMPTY);
+    }
+
+    #[test]
+    fn one_stall_is_one_strike() {
+        let mut lag = Lag::new(4);
+        (0..20).for_each(|sent| lag.asked(DriveSet::one(LAST), at(sent)));
+        (0..20).for_each(|sent| lag.answered(LAST, at(sent), REPUTE, at(100)));
+        assert_eq!(lag.lagging(), DriveSet::EMPTY);
+    }
+
+    #[test]
+    fn who_hangs_lags_and_is_given_hardly_anything() {
+        let (mut lag, hung) = (Lag::new(4), DriveSet::one(LAST));
+        lag.asked(hung, at(0));
+        (0..3).for_each(|time| lag.waited(hung, at(5 * time), REPUTE, at(5 * time + 5)));
+        assert_eq!((lag.lagging(), lag.failing()), (hung, DriveSet::EMPTY));
+        assert!(!lag.to_try(at(15_000)).contains(LAST) && lag.to_try(at(16_000)).contains(LAST));
+    }
+}
