@@ -11,11 +11,13 @@
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::task::Waker;
 
+use futures_util::future::select;
 use glommio::io::BufferedFile;
 
 use super::Generator;
@@ -235,7 +237,11 @@ impl Door {
         let file = file_of(&core.signal.bell)?;
         let at_bell = Rc::clone(core);
         let bell = glommio::spawn_local(async move {
-            answer_until_stopped(&at_bell, &file).await;
+            select(
+                pin!(answer_until_stopped(&at_bell, &file)),
+                pin!(at_bell.rings.keep_submitting()),
+            )
+            .await;
             if let Err(error) = file.close().await {
                 tracing::warn!(%error, "the descriptor of a doorbell was not closed");
             }

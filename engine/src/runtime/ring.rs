@@ -33,7 +33,7 @@ use super::aside::on_thread;
 use super::doorbell::Core;
 pub(super) use operation::{Finished, Operation};
 use operation::{Slot, Step, length_u32};
-use submitter::Submitter;
+use submitter::{Sleepers, Submitter};
 
 /// Transfers of a drive in flight at a time.
 const TRANSFERS_MAX: usize = 128;
@@ -51,6 +51,7 @@ pub(super) struct Ring {
 
 struct Table {
     submitter: Submitter,
+    sleepers: Rc<Sleepers>,
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
     /// Operations that are to be handed over.
@@ -97,8 +98,11 @@ impl Ring {
             desk.serve(file);
         });
         Ok(opened.await??.map(|(submitter, file, facts)| {
-            let ring = Rc::new(Self { file, table: RefCell::new(Table::new(submitter)) });
-            core.rings.0.borrow_mut().push(Rc::downgrade(&ring));
+            let ring = Rc::new(Self {
+                file,
+                table: RefCell::new(Table::new(submitter, Rc::clone(&core.rings.sleepers))),
+            });
+            core.rings.all.borrow_mut().push(Rc::downgrade(&ring));
             (ring, facts)
         }))
     }
@@ -194,16 +198,24 @@ fn wake(mut table: RefMut<'_, Table>) {
 
 /// The rings of a core that are still there.
 #[derive(Default)]
-pub(super) struct Rings(RefCell<Vec<Weak<Ring>>>);
+pub(super) struct Rings {
+    all: RefCell<Vec<Weak<Ring>>>,
+    sleepers: Rc<Sleepers>,
+}
 
 impl Rings {
+    /// Has to run for as long as operations are begun.
+    pub(super) async fn keep_submitting(&self) {
+        self.sleepers.keep_waking().await;
+    }
+
     /// Takes in what was answered to any of them.
     pub(super) fn turn(&self) {
         let mut index = 0;
         // The list may grow while tasks are woken.
-        while let Some(ring) = { self.0.borrow().get(index).cloned() } {
+        while let Some(ring) = { self.all.borrow().get(index).cloned() } {
             let Some(ring) = ring.upgrade() else {
-                self.0.borrow_mut().swap_remove(index);
+                self.all.borrow_mut().swap_remove(index);
                 continue;
             };
             ring.turn();
@@ -213,7 +225,7 @@ impl Rings {
 
     /// Waits for the operations in flight. Whatever is begun later fails.
     pub(super) async fn close(&self) {
-        let rings: Vec<Rc<Ring>> = self.0.borrow().iter().filter_map(Weak::upgrade).collect();
+        let rings: Vec<Rc<Ring>> = self.all.borrow().iter().filter_map(Weak::upgrade).collect();
         rings.iter().for_each(|ring| ring.close());
         let in_flight = || rings.iter().map(|ring| ring.in_flight()).sum::<usize>();
         let (mut left, mut silent) = (in_flight(), Duration::ZERO);
@@ -230,9 +242,10 @@ impl Rings {
 }
 
 impl Table {
-    fn new(submitter: Submitter) -> Self {
+    fn new(submitter: Submitter, sleepers: Rc<Sleepers>) -> Self {
         Self {
             submitter,
+            sleepers,
             slots: Vec::new(),
             free: Vec::new(),
             backlog: VecDeque::new(),
@@ -293,7 +306,7 @@ impl Table {
             let entry = self.slot(id).entry(file).user_data(u64::from(id));
             // SAFETY: all memory that the entry points to is owned by the slot, which stays in the
             // table, and does not move, until the answer was taken in.
-            unsafe { self.submitter.hand_over(entry) };
+            unsafe { self.submitter.hand_over(entry, &self.sleepers) };
             self.in_flight += 1;
         }
     }

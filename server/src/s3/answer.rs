@@ -20,6 +20,9 @@ use super::watch::Watch;
 use crate::object::ObjectBody;
 use crate::object::{self};
 
+/// So many bytes of an object are sent before more are verified: they are still in the processor's second cache then.
+const WARM_BYTES: usize = 256 << 10;
+
 pub(super) type Answer<M, R> = Response<AnswerBody<ObjectBody<M, R>, R>>;
 
 /// The body of an answer. While it lives, its request has not ended.
@@ -37,6 +40,8 @@ enum Content<S> {
     Streamed {
         next: Next<S>,
         remaining: u64,
+        /// Bytes since the connection was last made to send.
+        warm: usize,
     },
     /// What happens, as it does, until the client leaves or the server stops.
     Endless(LocalBoxStream<'static, Bytes>),
@@ -74,7 +79,7 @@ impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
         }
         let keeper = source.keeper();
         let next = Box::pin(std::future::ready((source, Ok(Some(first)))));
-        let content = Content::Streamed { next, remaining: length };
+        let content = Content::Streamed { next, remaining: length, warm: 0 };
         Ok(Self { content, keeper, watch: None, flight: None })
     }
 
@@ -137,7 +142,7 @@ impl<S: object::Body + 'static, R: Runtime> http_body::Body for AnswerBody<S, R>
 
 impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
     fn poll_content(&mut self, task: &mut Context<'_>) -> Poll<Option<Result<Bytes, Broken>>> {
-        let (next, remaining) = match &mut self.content {
+        let (next, remaining, warm) = match &mut self.content {
             Content::Whole(bytes) => return Poll::Ready(bytes.take().map(Ok)),
             Content::Ended => return Poll::Ready(None),
             Content::Endless(news) => {
@@ -148,8 +153,14 @@ impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
                 }
                 return Poll::Ready(next.map(Ok));
             }
-            Content::Streamed { next, remaining } => (next, remaining),
+            Content::Streamed { next, remaining, warm } => (next, remaining, warm),
         };
+        if *warm >= WARM_BYTES {
+            // hyper sends what it has when a body pauses.
+            *warm = 0;
+            task.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let (mut source, outcome) = ready!(next.as_mut().poll(task));
         let outcome = match outcome {
             Ok(Some(bytes)) => match remaining.checked_sub(bytes.len() as u64) {
@@ -166,6 +177,7 @@ impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
             }
             Ok((bytes, left)) => {
                 *remaining = left;
+                *warm += bytes.len();
                 *next = Box::pin(async move {
                     let outcome = source.next().await;
                     (source, outcome)

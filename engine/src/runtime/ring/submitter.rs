@@ -6,18 +6,23 @@
 //!
 //! A core and the thread share two queues without locks. The thread sleeps in one place: in the
 //! kernel, for a completion. The core's bell for it is a descriptor that the ring polls, and is rung
-//! only when the thread said that it sleeps.
+//! only when the thread said that it sleeps, and not before the core's other tasks have had their turn ([`Sleepers`]): both
+//! run on one processor, so the thread would come in between for each single operation.
 
+use std::cell::RefCell;
 use std::fs::File;
+use std::future::poll_fn;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
 use crossbeam_queue::ArrayQueue;
+use futures_util::task::AtomicWaker;
 use io_uring::types::Fd;
 use io_uring::{IoUring, cqueue, opcode, squeue};
 
@@ -55,9 +60,12 @@ impl Submitter {
     ///
     /// # Safety
     /// All memory that the entry points to stays valid, and in its place, until the answer was taken.
-    pub(super) unsafe fn hand_over(&self, entry: squeue::Entry) {
+    pub(super) unsafe fn hand_over(&self, entry: squeue::Entry, sleepers: &Sleepers) {
         self.shared.entries.push(entry).expect("no more than fit");
-        self.shared.wake();
+        if self.shared.is_to_be_woken() {
+            sleepers.threads.borrow_mut().push(Arc::clone(&self.shared));
+            sleepers.waking.wake();
+        }
     }
 
     pub(super) fn answer(&self) -> Option<(u32, i32)> {
@@ -68,16 +76,37 @@ impl Submitter {
 impl Drop for Submitter {
     fn drop(&mut self) {
         self.shared.ending.store(true, Ordering::SeqCst);
-        self.shared.wake();
+        add_to_eventfd(&self.shared.bell, 1);
     }
 }
 
 impl Shared {
-    fn wake(&self) {
+    fn is_to_be_woken(&self) -> bool {
         // Orders what was left for the thread before the look whether it sleeps.
-        if self.asleep.swap(false, Ordering::SeqCst) {
-            add_to_eventfd(&self.bell, 1);
-        }
+        self.asleep.swap(false, Ordering::SeqCst)
+    }
+}
+
+/// The threads that a core has handed something while they slept.
+#[derive(Default)]
+pub(super) struct Sleepers {
+    threads: RefCell<Vec<Arc<Shared>>>,
+    waking: AtomicWaker,
+}
+
+impl Sleepers {
+    pub(super) fn wake(&self) {
+        self.threads.borrow_mut().drain(..).for_each(|thread| add_to_eventfd(&thread.bell, 1));
+    }
+
+    /// A task of its own, which never ends.
+    pub(super) async fn keep_waking(&self) {
+        poll_fn(|context| {
+            self.waking.register(context.waker());
+            self.wake();
+            Poll::Pending
+        })
+        .await
     }
 }
 

@@ -52,6 +52,7 @@ impl Way for Here {
 /// The drive's own.
 struct There {
     submitter: Submitter,
+    sleepers: Sleepers,
     home: Arc<Signal>,
 }
 
@@ -66,17 +67,18 @@ impl There {
             desk.serve(file);
         };
         thread::Builder::new().name("drive".to_owned()).spawn(serve).expect("a thread");
-        Self { submitter: receiver.recv().expect("it began"), home }
+        Self { submitter: receiver.recv().expect("it began"), sleepers: Sleepers::default(), home }
     }
 }
 
 impl Way for There {
     fn hand_over(&mut self, entry: squeue::Entry) {
         // SAFETY: the memory lives for as long as the measurement.
-        unsafe { self.submitter.hand_over(entry) };
+        unsafe { self.submitter.hand_over(entry, &self.sleepers) };
     }
 
     fn wait(&mut self) -> usize {
+        self.sleepers.wake();
         self.home.wait();
         let succeeded = |(_, result)| assert!(result > 0, "{result}");
         std::iter::from_fn(|| self.submitter.answer()).map(succeeded).count()
