@@ -5,6 +5,7 @@
 //! drift of the machine favours none. Reported are medians over the rounds. CPU is the server's
 //! own, user and system, over all its threads; the client's is shown beside it.
 
+mod beside;
 mod cluster;
 mod crowd;
 mod history;
@@ -19,7 +20,7 @@ mod rebuild;
 mod space;
 mod work;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -40,7 +41,8 @@ pub(crate) struct Options {
     /// Fewer keys, shorter rounds: to see that it works, not for figures to keep
     #[arg(long)]
     short: bool,
-    /// Append the figures to benches/history.ndjson and write docs/performance.md from it
+    /// Append the figures to benches/history.ndjson; with --beside also write the tables of
+    /// docs/performance.md and README.md
     #[arg(long, conflicts_with_all = ["short", "server"])]
     record: bool,
     /// Only 4 directories (2+2) or only 16 (12+4)
@@ -56,15 +58,16 @@ pub(crate) struct Options {
     access_key: Option<String>,
     #[arg(long, env = "AWS_SECRET_ACCESS_KEY", hide_env_values = true)]
     secret_key: Option<String>,
-    #[arg(long, default_value_t = 3)]
-    rounds: u32,
+    /// [default: 3, with --beside alone: 5]
+    #[arg(long)]
+    rounds: Option<u32>,
     /// Connections, but for listing and the one stream; the history is of the default
     #[arg(long, default_value_t = work::CONNECTIONS, conflicts_with = "record")]
     connections: usize,
-    /// Length of each measurement [default: 8, short: 2]
-    #[arg(long)]
-    seconds: Option<u64>,
-    /// Keys in the bucket that is listed [default: 100000, short: 5000]
+    /// Length of each measurement [default: 8, short: 2, with --beside alone: 1.5]
+    #[arg(long, value_parser = seconds)]
+    seconds: Option<Duration>,
+    /// Keys in the bucket that is listed [default: 100000, short: 5000, with --beside alone: 3000]
     #[arg(long)]
     keys: Option<u64>,
     /// Instead, requests, memory and a restart at each of these numbers of objects on four drives (with --nodes: on
@@ -94,10 +97,11 @@ pub(crate) struct Options {
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "drives"])]
     nodes: bool,
-    /// With --nodes: another server program of the same command line, on as many nodes and drives. With
-    /// --rebuild: another build of this server. With --identities: in place of this build
-    #[arg(long, value_name = "PROGRAM", requires = "own_servers")]
-    beside: Option<PathBuf>,
+    /// Another server program of the same command line, or several: all do the same work by turns on 16
+    /// directories, and are compared. With --nodes: one, on as many nodes and drives. With --rebuild:
+    /// another build of this server. With --identities: in place of this build
+    #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["memory", "pid"])]
+    beside: Vec<PathBuf>,
     /// Instead, how fast a drive is filled that replaces a lost one
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "server"])]
@@ -106,7 +110,8 @@ pub(crate) struct Options {
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "server", "drives"])]
     identities: bool,
-    /// Run `perf record` on the server during each kind of work and print where its time goes
+    /// Run `perf record` on the server during each kind of work and print where its time goes; with
+    /// --beside: on ours, in the last round
     #[arg(long)]
     profile: bool,
 }
@@ -118,8 +123,24 @@ impl Options {
     }
 
     fn window(&self) -> Duration {
-        Duration::from_secs(self.seconds.unwrap_or(if self.short { 2 } else { 8 }))
+        self.seconds.unwrap_or(Duration::from_secs(if self.short { 2 } else { 8 }))
     }
+
+    fn rounds(&self) -> u32 {
+        self.rounds.unwrap_or(3)
+    }
+
+    /// The program beside ours, where there can be only one.
+    fn other(&self) -> Result<Option<&Path>> {
+        ensure!(self.beside.len() <= 1, "this measurement takes one --beside");
+        Ok(self.beside.first().map(PathBuf::as_path))
+    }
+}
+
+fn seconds(text: &str) -> Result<Duration> {
+    let length = Duration::try_from_secs_f64(text.parse()?)?;
+    ensure!(!length.is_zero(), "nothing is measured in no time");
+    Ok(length)
 }
 
 /// A server under measurement and the name under which its figures stand.
@@ -152,6 +173,13 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     if options.identities {
         return identities::run(options, folder.path());
     }
+    if !options.beside.is_empty() {
+        ensure!(options.drives != Some(Layout::FOUR), "--beside compares on 16 directories");
+        return beside::run(options, folder.path());
+    }
+    for kind in &options.work {
+        ensure!(kind.plain() == *kind, "\"{}\" is measured with --beside only", kind.title());
+    }
     let mut subjects = start(options, folder.path())?;
     if let Some(minutes) = options.memory {
         return watch_memory(&subjects, minutes);
@@ -164,8 +192,8 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         connections: options.connections,
     };
     let mut figures = Figures::default();
-    for round in 0..options.rounds {
-        println!("round {} of {}", round + 1, options.rounds);
+    for round in 0..options.rounds() {
+        println!("round {} of {}", round + 1, options.rounds());
         raw::measure(folder.path(), &mut figures)?;
         for kind in &kinds {
             for subject in &mut subjects {
@@ -204,7 +232,7 @@ fn budget(subject: &Subject) -> Result<Option<u64>> {
     budget.map(Some).context("the server's start-up text has no line that tells of its memory")
 }
 
-fn start(options: &Options, folder: &std::path::Path) -> Result<Vec<Subject>> {
+fn start(options: &Options, folder: &Path) -> Result<Vec<Subject>> {
     if let Some(url) = options.server.as_deref().filter(|server| server.starts_with("http")) {
         let host = url.strip_prefix("http://").context("the address begins with http://")?;
         let access = options.access_key.clone().context("--access-key is needed")?;

@@ -78,18 +78,13 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let mut ours = Cluster::start(&program, &folder.join("nodes"))?;
     ours.fleet.await_whole(WHOLE)?;
     println!("{}", messages::measure(&ours.fleet)?);
-    let other = options.beside.as_deref();
+    let other = options.other()?;
     let mut other =
         other.map(|program| Cluster::start(program, &folder.join("other"))).transpose()?;
-    let seconds = options.seconds.unwrap_or(if options.short { 2 } else { 8 });
-    let plan = Plan {
-        window: Duration::from_secs(seconds),
-        listed_keys: 0,
-        profile: false,
-        connections: CONNECTIONS,
-    };
+    let plan =
+        Plan { window: options.window(), listed_keys: 0, profile: false, connections: CONNECTIONS };
     let mut table = Table::default();
-    let rounds = options.rounds;
+    let rounds = options.rounds();
     for round in 0..rounds {
         println!("round {} of {rounds}", round + 1);
         table.measure(State::OneNode, &mut one, &plan, round)?;

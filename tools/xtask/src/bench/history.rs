@@ -1,24 +1,27 @@
-//! Figures of a run, the history they are appended to, and the page that is written from it.
+//! Figures of a run, the history they are appended to, and the pages that show them.
 //!
-//! `benches/history.ndjson` holds one line per metric and run; lines are only ever appended. The
-//! tables of `docs/performance.md` stand between two markers; the text around them is by hand.
+//! `benches/history.ndjson` holds one line per metric and run; lines are only ever appended. Those
+//! of another program name it as `server`. The tables of a page stand between two markers; the text
+//! around them is by hand.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use anyhow::{Context, Result};
+use serde_json::json;
 use time::OffsetDateTime;
 
 use crate::command::{self, repository};
 use crate::proc;
 
 const HISTORY: &str = "benches/history.ndjson";
-const PAGE: &str = "docs/performance.md";
+pub(super) const PERFORMANCE: &str = "docs/performance.md";
+pub(super) const README: &str = "README.md";
 const BEGIN: &str = "<!-- tables: written by `cargo xtask bench --record` -->";
 const END: &str = "<!-- end of tables -->";
 
@@ -27,6 +30,15 @@ pub(crate) struct Row {
     pub(crate) metric: &'static str,
     pub(crate) unit: &'static str,
     pub(crate) value: f64,
+}
+
+impl fmt::Display for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.unit {
+            "1/s" => write!(f, "{}/s", number(self.value)),
+            unit => write!(f, "{} {unit}", number(self.value)),
+        }
+    }
 }
 
 /// Every measurement of a run; one metric has one value a round. Drives are absent for what does
@@ -51,7 +63,7 @@ impl Figures {
     }
 
     /// (metric, unit, drives, median) in order.
-    fn medians(&self) -> Vec<(&str, &str, Option<usize>, f64)> {
+    fn medians(&self) -> Vec<(&'static str, &'static str, Option<usize>, f64)> {
         let mut out = Vec::new();
         for (metric, unit) in &self.metrics {
             let all = self.values.iter().filter(|((name, _), _)| name == metric);
@@ -83,7 +95,7 @@ pub(super) fn median(values: &[f64]) -> f64 {
     }
 }
 
-/// One line of the history, as far as the page needs it.
+/// One cell of the table.
 #[derive(Clone, PartialEq, Debug)]
 struct Entry {
     metric: String,
@@ -92,33 +104,22 @@ struct Entry {
     value: f64,
 }
 
-/// Appends a run, and writes the page anew.
 pub(crate) fn record(figures: &Figures) -> Result<()> {
-    let run = Run::now()?;
-    let mut lines = String::new();
-    for (metric, unit, drives, value) in figures.medians() {
-        // Three decimals are more than any of these measurements repeats.
-        let value = (value * 1e3).round() / 1e3;
-        let line = json!({
-            "commit": run.commit, "date": run.date, "machine": run.machine,
-            "drives": drives, "metric": metric, "unit": unit, "value": value,
-        });
-        writeln!(lines, "{line}").expect("a string takes what is written");
-    }
-    let path = repository().join(HISTORY);
-    let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
-    file.write_all(lines.as_bytes()).with_context(|| format!("appending to {}", path.display()))?;
-    render(&fs::read_to_string(&path)?)
+    let rows = figures.medians().into_iter();
+    Run::now()?.append(
+        None,
+        rows.map(|(metric, unit, drives, value)| (drives, Row { metric, unit, value })),
+    )
 }
 
-struct Run {
+pub(super) struct Run {
     commit: String,
     date: String,
     machine: String,
 }
 
 impl Run {
-    fn now() -> Result<Self> {
+    pub(super) fn now() -> Result<Self> {
         let git = |arguments: &[&str]| -> Result<String> {
             let mut git = Command::new("git");
             let output = command::output(
@@ -136,46 +137,60 @@ impl Run {
         let date = format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}Z", now.hour(), now.minute());
         Ok(Self { commit, date, machine: proc::machine() })
     }
-}
 
-fn render(history: &str) -> Result<()> {
-    let path = repository().join(PAGE);
-    let page = fs::read_to_string(&path).with_context(|| format!("reading {}", path.display()))?;
-    let (before, rest) = page.split_once(BEGIN).with_context(|| format!("{PAGE} lacks {BEGIN}"))?;
-    let (_, after) = rest.split_once(END).with_context(|| format!("{PAGE} lacks {END}"))?;
-    let tables = tables(history)?;
-    fs::write(&path, format!("{before}{BEGIN}\n\n{tables}\n{END}{after}"))?;
-    Ok(())
-}
-
-/// The last run of each machine, newest first.
-fn tables(history: &str) -> Result<String> {
-    let mut latest: BTreeMap<String, (String, String, Vec<Entry>)> = BTreeMap::new();
-    for (index, line) in history.lines().enumerate() {
-        let place = || format!("{HISTORY}, line {}", index + 1);
-        let line: Value = serde_json::from_str(line).with_context(place)?;
-        let text = |name: &str| line[name].as_str().map(str::to_owned).with_context(place);
-        let entry = Entry {
-            metric: text("metric")?,
-            unit: text("unit")?,
-            drives: line["drives"].as_u64(),
-            value: line["value"].as_f64().with_context(place)?,
-        };
-        let (date, commit) = (text("date")?, text("commit")?);
-        let run = latest.entry(text("machine")?).or_default();
-        if run.0 != date {
-            *run = (date, commit, Vec::new());
+    /// Appends rows, each with its number of drives, to the history: ours, or those of an `other` program.
+    pub(super) fn append(
+        &self,
+        other: Option<&str>,
+        rows: impl Iterator<Item = (Option<usize>, Row)>,
+    ) -> Result<()> {
+        let mut lines = String::new();
+        for (drives, Row { metric, unit, value }) in rows {
+            // Three decimals are more than any of these measurements repeats.
+            let value = (value * 1e3).round() / 1e3;
+            let mut line = json!({
+                "commit": self.commit, "date": self.date, "machine": self.machine,
+                "drives": drives, "metric": metric, "unit": unit, "value": value,
+            });
+            if let Some(other) = other {
+                line["server"] = other.into();
+            }
+            writeln!(lines, "{line}")?;
         }
-        run.2.push(entry);
+        let path = repository().join(HISTORY);
+        let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
+        file.write_all(lines.as_bytes()).with_context(|| format!("appending to {}", path.display()))
     }
-    ensure!(!latest.is_empty(), "{HISTORY} is empty");
-    let mut runs: Vec<_> = latest.into_iter().collect();
-    runs.sort_by(|(_, a), (_, b)| b.0.cmp(&a.0));
-    let mut out = String::new();
-    for (machine, (date, commit, entries)) in runs {
-        writeln!(out, "{machine}; commit {commit}, {date}:\n\n{}", table(&entries))?;
+}
+
+impl fmt::Display for Run {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; commit {}, {}", self.machine, self.commit, self.date)
     }
-    Ok(out)
+}
+
+/// A page without its tables.
+pub(super) struct Page {
+    path: PathBuf,
+    before: String,
+    after: String,
+}
+
+impl Page {
+    pub(super) fn open(name: &str) -> Result<Self> {
+        let path = repository().join(name);
+        let page = fs::read_to_string(&path).with_context(|| format!("reading {name}"))?;
+        let (before, rest) =
+            page.split_once(BEGIN).with_context(|| format!("{name} lacks {BEGIN}"))?;
+        let (_, after) = rest.split_once(END).with_context(|| format!("{name} lacks {END}"))?;
+        Ok(Self { path, before: before.to_owned(), after: after.to_owned() })
+    }
+
+    pub(super) fn write(self, tables: &str) -> Result<()> {
+        let Self { path, before, after } = self;
+        fs::write(&path, format!("{before}{BEGIN}\n\n{tables}\n{END}{after}"))
+            .with_context(|| format!("writing {}", path.display()))
+    }
 }
 
 /// Metrics down, drives across.
@@ -213,7 +228,7 @@ fn table(entries: &[Entry]) -> String {
 }
 
 /// Three significant digits, at least the whole part.
-fn number(value: f64) -> String {
+pub(super) fn number(value: f64) -> String {
     let decimals = match value.abs() {
         size if size >= 100.0 => 0,
         size if size >= 10.0 => 1,
@@ -245,16 +260,12 @@ mod tests {
     }
 
     #[test]
-    fn the_page_shows_each_machine_by_its_last_run() {
-        let line = |machine: &str, date: &str, value: f64| {
-            json!({"commit": "c", "date": date, "machine": machine, "drives": 4,
-                   "metric": "PUT", "unit": "1/s", "value": value})
-            .to_string()
-        };
-        let history = [line("a", "1", 5.0), line("b", "3", 6.0), line("a", "2", 7.0)].join("\n");
-        let page = tables(&history).expect("well-formed");
-        assert!(page.find("b; commit c, 3") < page.find("a; commit c, 2"), "{page}");
-        assert!(page.contains("| PUT | 1/s | 7.00 |") && !page.contains("5.00"), "{page}");
-        assert!(tables("{}").is_err());
+    fn only_what_stands_between_the_markers_is_written() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let name = file.path().to_str().unwrap();
+        assert!(Page::open(name).is_err());
+        fs::write(name, format!("a\n{BEGIN}old{END}\nb")).unwrap();
+        Page::open(name).unwrap().write("new\n").unwrap();
+        assert_eq!(fs::read_to_string(name).unwrap(), format!("a\n{BEGIN}\n\nnew\n\n{END}\nb"));
     }
 }

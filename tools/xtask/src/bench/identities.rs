@@ -36,7 +36,7 @@ const CALLS: [(&str, &str, &str, Query); 5] = [
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let many = if options.short { 2_000 } else { 100_000 };
-    let program = server::program(options.beside.as_deref())?;
+    let program = server::program(options.other()?)?;
     let launch = Launch::new(&program, &folder.join("drives"), Layout::FOUR)?;
     let mut server = launch.start()?;
     server.await_ready(READY)?;

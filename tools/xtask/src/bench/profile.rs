@@ -1,15 +1,16 @@
 //! Where the server's time goes, by `perf` where it is installed.
 
+use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
 use super::work::Work;
 use crate::command;
 
-const SHOWN: usize = 12;
+const SHOWN: usize = 25;
 const REPORT_LIMIT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Recording {
@@ -19,21 +20,37 @@ pub(crate) struct Recording {
 
 impl Recording {
     /// Nothing when no profile is wanted.
-    pub(crate) fn start(wanted: bool, pid: Option<u32>, window: Duration) -> Result<Option<Self>> {
+    pub(crate) fn start(wanted: bool, pids: &[u32]) -> Result<Option<Self>> {
         if !wanted {
             return Ok(None);
         }
-        let Some(pid) = pid else { bail!("a profile needs the server's process: --pid") };
+        ensure!(!pids.is_empty(), "a profile needs the server's process: --pid");
+        let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
         let perf = command::find_program("perf")
             .context("a profile needs perf, which is not installed")?;
         let file = command::target().join("bench-perf.data");
-        let perf = Command::new(perf)
-            .args(["record", "--quiet", "--freq", "499", "--pid", &pid.to_string(), "--output"])
+        let mut perf = Command::new(perf)
+            .args([
+                "record",
+                "--quiet",
+                "--no-buildid",
+                "--no-bpf-event",
+                "--freq",
+                "1999",
+                "--pid",
+                &pids.join(","),
+                "--output",
+            ])
             .arg(&file)
-            .args(["--", "sleep", &window.as_secs().to_string()])
-            .stdout(Stdio::null())
+            // It records until its input is closed, which waiting for it does.
+            .args(["--", "cat"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
             .spawn()
             .context("starting perf")?;
+        // It has begun once `cat` answers.
+        perf.stdin.as_mut().expect("piped").write_all(b"\n").context("perf has ended")?;
+        perf.stdout.as_mut().expect("piped").read_exact(&mut [0]).context("perf has ended")?;
         Ok(Some(Self { perf, file }))
     }
 
@@ -54,7 +71,10 @@ impl Recording {
         let output = String::from_utf8_lossy(&output);
         let lines = output.lines().filter(|line| line.contains('%') && !line.starts_with('#'));
         for line in lines.take(SHOWN) {
-            println!("    {}", line.trim());
+            println!(
+                "    {}",
+                line.split_whitespace().filter(|word| *word != "-").collect::<Vec<_>>().join(" ")
+            );
         }
         std::fs::remove_file(&self.file)?;
         Ok(())

@@ -1,9 +1,10 @@
 //! What the volume does without a server: sequential O_DIRECT writes and reads of large blocks, and small
-//! writes each of which is flushed, as a journal's are.
+//! writes each of which is flushed, as a journal's are. And the same large blocks as a neighbour's load.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -22,18 +23,13 @@ const FLUSHERS: u64 = 16;
 const FLUSHING: Duration = Duration::from_secs(2);
 /// Blocks of each flusher's file, written over and over.
 const FLUSHED_BLOCKS: u64 = 1024;
+/// Blocks that each thread of a neighbour goes through over and over.
+const BUSY_BLOCKS: u64 = 16;
 const MIB: f64 = (1 << 20) as f64;
 
 pub(crate) fn measure(folder: &Path, figures: &mut Figures) -> Result<()> {
     let path = folder.join("raw");
-    let file = OpenOptions::new()
-        .create(true)
-        .truncate(true)
-        .read(true)
-        .write(true)
-        .custom_flags(libc::O_DIRECT)
-        .open(&path)
-        .with_context(|| format!("{} with O_DIRECT", path.display()))?;
+    let file = create_direct(&path)?;
     let write = rate(&file, |file, block, at| file.write_all_at(block, at))?;
     let read = rate(&file, |file, block, at| file.read_exact_at(block, at))?;
     std::fs::remove_file(&path)?;
@@ -45,6 +41,45 @@ pub(crate) fn measure(folder: &Path, figures: &mut Figures) -> Result<()> {
     figures.add(None, row("volume read", "MiB/s", read));
     figures.add(None, row("volume flushed writes", "1/s", flushes));
     Ok(())
+}
+
+fn create_direct(path: &Path) -> Result<File> {
+    OpenOptions::new()
+        .create(true)
+        .truncate(true)
+        .read(true)
+        .write(true)
+        .custom_flags(libc::O_DIRECT)
+        .open(path)
+        .with_context(|| format!("{} with O_DIRECT", path.display()))
+}
+
+/// Runs `measure` while several threads write, flush and read large blocks on the volume without a pause.
+pub(super) fn while_busy<T>(folder: &Path, measure: impl FnOnce() -> Result<T>) -> Result<T> {
+    let file = create_direct(&folder.join("busy"))?;
+    let ended = AtomicBool::new(false);
+    let neighbour = |index: u64| -> std::io::Result<()> {
+        let mut space = random::bytes(index, BLOCK_BYTES + ALIGN_BYTES);
+        let offset = space.as_ptr().align_offset(ALIGN_BYTES);
+        let block = &mut space[offset..offset + BLOCK_BYTES];
+        for number in (0..BUSY_BLOCKS).cycle().take_while(|_| !ended.load(Ordering::Relaxed)) {
+            let at = (index * BUSY_BLOCKS + number) * BLOCK_BYTES as u64;
+            file.write_all_at(block, at)?;
+            file.sync_data()?;
+            file.read_exact_at(block, at)?;
+        }
+        Ok(())
+    };
+    thread::scope(|scope| {
+        let threads: Vec<_> =
+            (0..THREADS).map(|index| scope.spawn(move || neighbour(index))).collect();
+        let measured = measure();
+        ended.store(true, Ordering::Relaxed);
+        for thread in threads {
+            thread.join().expect("no panic").context("keeping the volume busy")?;
+        }
+        measured
+    })
 }
 
 /// Writes of 4 KiB a second that are flushed one by one, from as many threads as there may be journals,

@@ -30,7 +30,7 @@ struct Build {
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let metrics = ["rebuild of a drive", "rebuild, 4 KiB"];
     let mut builds = vec![Build { program: server::program(None)?, metrics }];
-    builds.extend(options.beside.clone().map(|program| {
+    builds.extend(options.other()?.map(Path::to_owned).map(|program| {
         let metrics = ["rebuild by the other build", "rebuild by the other build, 4 KiB"];
         Build { program, metrics }
     }));
@@ -39,8 +39,8 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let mut figures = Figures::default();
     for layout in Layout::chosen(options.drives) {
         let data_drives = (layout.drives - layout.parity) as u64;
-        for round in 0..options.rounds {
-            println!("{layout}, round {} of {}", round + 1, options.rounds);
+        for round in 0..options.rounds() {
+            println!("{layout}, round {} of {}", round + 1, options.rounds());
             raw::measure(folder, &mut figures)?;
             for Build { program, metrics: [large, small] } in &builds {
                 let place = folder.join("drives");

@@ -1,6 +1,7 @@
 //! The kinds of work that are measured.
 
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use super::{profile, row};
 use crate::proc::cpu_seconds;
 use crate::random;
 use crate::s3::sha256_hex;
-use crate::s3::{Answer, Client, Credentials, Payload, Request, text_of};
+use crate::s3::{Answer, Client, Credentials, Payload, Request, Trust, text_of};
+use crate::server::Launch;
 
 pub(crate) const CONNECTIONS: usize = 16;
 const LISTERS: usize = 4;
@@ -30,6 +32,10 @@ const FILL_LIMIT: Duration = Duration::from_secs(3600);
 const TIMEOUT: Duration = Duration::from_secs(60);
 const GIB: f64 = (1 << 30) as f64;
 const MIB: f64 = (1 << 20) as f64;
+/// The length of a range is that of a large object, halved up to so many times: 40 KiB to 10 MiB.
+const RANGE_HALVINGS: f64 = 8.0;
+
+static STREAM: LazyLock<Vec<u8>> = LazyLock::new(|| random::bytes(4, STREAM_BYTES));
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum Work {
@@ -48,6 +54,22 @@ pub(crate) enum Work {
     GetSmall,
     Head,
     List,
+    /// 40 KiB to 10 MiB from anywhere in 10 MiB objects, each doubling of the length as often
+    GetRanges,
+    /// A 1 GiB object on one connection
+    GetStream,
+    /// With --beside: get-large while others write and read on the volume
+    GetBusy,
+    /// With --beside: get-large over TLS
+    GetTls,
+    /// With --beside: get-large without one of the drives
+    GetOneLost,
+    /// With --beside: get-large without four of the drives
+    GetFourLost,
+    /// With --beside: get-large on four nodes
+    NodesGet,
+    /// With --beside: put-large on four nodes
+    NodesPut,
 }
 
 /// How long and how much.
@@ -67,6 +89,7 @@ pub(crate) struct Target {
     pub(crate) credentials: Credentials,
     /// Its processes, where they are known: one for each node.
     pub(crate) pids: Vec<u32>,
+    trust: Option<Trust>,
     large: Body,
     small: Body,
     prepared: Vec<Work>,
@@ -92,8 +115,22 @@ impl Target {
         credentials: Credentials,
         pids: Vec<u32>,
     ) -> Result<Self> {
+        Self::open(address, credentials, None, pids)
+    }
+
+    pub(crate) fn launched(launch: &Launch, pids: Vec<u32>) -> Result<Self> {
+        let trust = launch.authority.as_ref().map(|authority| authority.trust.clone());
+        Self::open(launch.address, launch.credentials.clone(), trust, pids)
+    }
+
+    fn open(
+        address: SocketAddr,
+        credentials: Credentials,
+        trust: Option<Trust>,
+        pids: Vec<u32>,
+    ) -> Result<Self> {
         let (large, small) = (Body::new(1, LARGE_BYTES), Body::new(2, SMALL_BYTES));
-        let target = Self { address, credentials, pids, large, small, prepared: Vec::new() };
+        let target = Self { address, credentials, pids, trust, large, small, prepared: Vec::new() };
         for bucket in [BUCKET, LISTED_BUCKET] {
             target.client().make_bucket(bucket)?;
         }
@@ -101,7 +138,11 @@ impl Target {
     }
 
     pub(crate) fn client(&self) -> Client {
-        Client::new(self.address, &self.credentials, TIMEOUT)
+        let client = Client::new(self.address, &self.credentials, TIMEOUT);
+        match &self.trust {
+            Some(trust) => client.trusting(trust.clone()),
+            None => client,
+        }
     }
 
     fn medium(&self) -> Payload<'_> {
@@ -140,40 +181,50 @@ impl Work {
     ];
 
     pub(crate) fn run(self, target: &mut Target, plan: &Plan, round: u32) -> Result<Vec<Row>> {
-        if !target.prepared.contains(&self) {
-            self.prepare(target, plan).with_context(|| format!("preparing {self:?}"))?;
-            target.prepared.push(self);
-        }
-        let recording =
-            profile::Recording::start(plan.profile, target.pids.first().copied(), plan.window)?;
+        self.prepare(target, plan)?;
+        Ok(self.rows(&self.watch(target, plan, round)?))
+    }
+
+    /// Measures, and prints what came of it.
+    pub(super) fn watch(self, target: &Target, plan: &Plan, round: u32) -> Result<Measured> {
+        let recording = profile::Recording::start(plan.profile, &target.pids)?;
         let measured = self.measure(target, plan, round).with_context(|| format!("{self:?}"))?;
+        self.tell(&measured);
         if let Some(recording) = recording {
             recording.finish(self)?;
         }
-        self.tell(&measured);
-        Ok(self.rows(&measured))
+        Ok(measured)
     }
 
-    fn measure(self, target: &Target, plan: &Plan, round: u32) -> Result<Measured> {
+    /// The kind that sends the same requests under ordinary circumstances.
+    pub(super) fn plain(self) -> Self {
+        match self {
+            Self::GetBusy
+            | Self::GetTls
+            | Self::GetOneLost
+            | Self::GetFourLost
+            | Self::NodesGet => Self::GetLarge,
+            Self::NodesPut => Self::PutLarge,
+            other => other,
+        }
+    }
+
+    pub(super) fn measure(self, target: &Target, plan: &Plan, round: u32) -> Result<Measured> {
         let window = plan.window;
         let connections = match self {
             Self::List => LISTERS,
-            Self::PutStream => 1,
+            Self::PutStream | Self::GetStream => 1,
             _ => plan.connections,
-        };
-        let stream = match self {
-            Self::PutStream => target.large.bytes.repeat(STREAM_BYTES.div_ceil(LARGE_BYTES)),
-            _ => Vec::new(),
         };
         load::run(target, connections, window, |client, connection, count| {
             let step = connection as u64 + CONNECTIONS as u64 * count;
             match self {
                 Self::PutSmall => put_small(client, target, &format!("new/{round}/{step:08}"))?,
-                Self::PutStream => {
-                    put(client, "stream", Payload::Unsigned(&stream[..STREAM_BYTES]))?;
-                }
+                Self::PutStream => put(client, "stream", Payload::Unsigned(&STREAM))?,
+                Self::GetStream => get(client, "read-stream", STREAM_BYTES)?,
+                Self::GetRanges => return get_range(client, round, step).map(Some),
                 Self::List => return list_bucket(client, plan.listed_keys).map(Some),
-                other => other.once(client, target, step)?,
+                other => other.plain().once(client, target, step)?,
             }
             Ok(Some(1))
         })
@@ -197,7 +248,7 @@ impl Work {
             Self::GetSmall => get(client, &format!("small/{small}"), SMALL_BYTES),
             Self::Head => head(client, &format!("small/{small}")),
             Self::List => client.list_page(BUCKET, None).map(drop),
-            Self::PutStream => unreachable!("it uses one connection for itself"),
+            _ => unreachable!("{self:?} has requests of its own"),
         }
     }
 
@@ -217,76 +268,93 @@ impl Work {
         fill(target, BUCKET, "small/", SMALL_NAMES, &target.small.bytes)
     }
 
-    fn prepare(self, target: &Target, plan: &Plan) -> Result<()> {
+    /// Writes what it reads, unless that is there.
+    pub(super) fn prepare(self, target: &mut Target, plan: &Plan) -> Result<()> {
+        let reader = match self {
+            Self::GetRanges => Self::GetLarge,
+            Self::Head => Self::GetSmall,
+            other => other.plain(),
+        };
+        if !target.prepared.contains(&reader) {
+            reader.stock(target, plan).with_context(|| format!("preparing {self:?}"))?;
+            target.prepared.push(reader);
+        }
+        Ok(())
+    }
+
+    fn stock(self, target: &Target, plan: &Plan) -> Result<()> {
         match self {
-            Self::PutLarge
-            | Self::PutLargeSigned
-            | Self::PutStream
-            | Self::PutMedium
-            | Self::PutSmall => Ok(()),
+            Self::PutStream => {
+                LazyLock::force(&STREAM);
+                Ok(())
+            }
+            Self::GetStream => put(&mut target.client(), "read-stream", Payload::Unsigned(&STREAM)),
             Self::GetLarge => fill(target, BUCKET, "read-large/", LARGE_NAMES, &target.large.bytes),
             Self::GetMedium => {
                 let body = &target.large.bytes[..MEDIUM_BYTES];
                 fill(target, BUCKET, "read-medium/", LARGE_NAMES, body)
             }
-            Self::GetSmall | Self::Head => {
-                fill(target, BUCKET, "small/", SMALL_NAMES, &target.small.bytes)
-            }
+            Self::GetSmall => fill(target, BUCKET, "small/", SMALL_NAMES, &target.small.bytes),
             Self::List => {
                 println!("  writing {} keys to list", plan.listed_keys);
                 let body = random::bytes(3, LISTED_BYTES);
                 fill(target, LISTED_BUCKET, "some/folder/", plan.listed_keys, &body)
             }
+            _ => Ok(()),
         }
     }
 
-    /// Of one object, where bytes are what costs.
+    /// Of one operation, where bytes are what costs. Of ranges each byte counts as one.
     fn counted_bytes(self) -> Option<f64> {
-        match self {
+        match self.plain() {
+            Self::GetRanges => Some(1.0),
             Self::PutLarge | Self::PutLargeSigned | Self::GetLarge => Some(LARGE_BYTES as f64),
-            Self::PutStream => Some(STREAM_BYTES as f64),
+            Self::PutStream | Self::GetStream => Some(STREAM_BYTES as f64),
             Self::PutMedium | Self::GetMedium => Some(MEDIUM_BYTES as f64),
             _ => None,
         }
     }
 
-    /// What one operation's CPU is given in: seconds per GiB, or microseconds each.
-    fn cpu_per_unit(self, measured: &Measured, cpu: f64) -> f64 {
+    /// Seconds of CPU as seconds per GiB, or as microseconds for each operation.
+    pub(super) fn cpu(self, measured: &Measured, seconds: f64) -> Row {
+        let each = seconds / measured.operations as f64;
         match self.counted_bytes() {
-            Some(bytes) => cpu / (measured.operations as f64 * bytes / GIB),
-            None => cpu * 1e6 / measured.operations as f64,
+            Some(bytes) => row(self.names().cpu, "s/GiB", each * GIB / bytes),
+            None => row(self.names().cpu, "us", each * 1e6),
+        }
+    }
+
+    pub(super) fn rate(self, measured: &Measured) -> Row {
+        match self.counted_bytes() {
+            Some(bytes) => row(self.names().rate, "MiB/s", measured.per_second() * bytes / MIB),
+            None => row(self.names().rate, "1/s", measured.per_second()),
         }
     }
 
     fn tell(self, measured: &Measured) {
-        let client = self.cpu_per_unit(measured, measured.client_cpu);
-        let server = measured.server_cpu.map_or(f64::NAN, |cpu| self.cpu_per_unit(measured, cpu));
-        let unit = if self.counted_bytes().is_some() { "s/GiB" } else { "us each" };
-        println!(
-            "  {self:?}: {:.1}/s, CPU {unit}: server {server:.2}, client {client:.2}",
-            measured.per_second()
-        );
+        let client = self.cpu(measured, measured.client_cpu);
+        let server = self.cpu(measured, measured.server_cpu.unwrap_or(f64::NAN));
+        println!("  {self:?}: {}, CPU: server {server}, client {client}", self.rate(measured));
     }
 
     fn rows(self, measured: &Measured) -> Vec<Row> {
         let names = self.names();
-        let (rate, unit) = match self.counted_bytes() {
-            Some(bytes) => (row(names.rate, "MiB/s", measured.per_second() * bytes / MIB), "s/GiB"),
-            None => (row(names.rate, "1/s", measured.per_second()), "us"),
-        };
-        let mut rows = vec![rate];
-        if let Some(cpu) = measured.server_cpu {
-            rows.push(row(names.cpu, unit, self.cpu_per_unit(measured, cpu)));
-        }
+        let mut rows = vec![self.rate(measured)];
+        rows.extend(measured.server_cpu.map(|seconds| self.cpu(measured, seconds)));
         rows.push(row(names.p50, "ms", measured.percentile_us(0.50) / 1e3));
         rows.push(row(names.p99, "ms", measured.percentile_us(0.99) / 1e3));
         rows
+    }
+
+    pub(super) fn title(self) -> &'static str {
+        self.names().title
     }
 
     fn names(self) -> Names {
         macro_rules! names {
             ($work:literal) => {
                 Names {
+                    title: $work,
                     rate: concat!($work, " rate"),
                     cpu: concat!($work, " CPU"),
                     p50: concat!($work, " p50"),
@@ -305,12 +373,21 @@ impl Work {
             Self::GetSmall => names!("GET 4 KiB"),
             Self::Head => names!("HEAD"),
             Self::List => names!("LIST keys"),
+            Self::GetRanges => names!("GET of random ranges"),
+            Self::GetStream => names!("GET 1 GiB stream"),
+            Self::GetBusy => names!("GET 10 MiB, volume busy"),
+            Self::GetTls => names!("GET 10 MiB over TLS"),
+            Self::GetOneLost => names!("GET 10 MiB, one drive lost"),
+            Self::GetFourLost => names!("GET 10 MiB, four drives lost"),
+            Self::NodesGet => names!("GET 10 MiB, four nodes"),
+            Self::NodesPut => names!("PUT 10 MiB, four nodes"),
         }
     }
 }
 
 /// Metric names as they stand in the history: they never change their meaning.
 struct Names {
+    title: &'static str,
     rate: &'static str,
     cpu: &'static str,
     p50: &'static str,
@@ -333,6 +410,22 @@ fn get(client: &mut Client, key: &str, length: usize) -> Result<()> {
     ensure_ok(&answer, "GET")?;
     ensure!(answer.body_bytes == length as u64, "GET: {} of {length} bytes", answer.body_bytes);
     Ok(())
+}
+
+/// Reads a range that is the same for every server at this step, and returns its length.
+fn get_range(client: &mut Client, round: u32, step: u64) -> Result<u64> {
+    let mut random = random::Random::new(round.into(), step);
+    let halvings = RANGE_HALVINGS * random.next() as f64 / u64::MAX as f64;
+    let length = (LARGE_BYTES as f64 / halvings.exp2()) as u64;
+    let first = random.below(LARGE_BYTES as u64 - length + 1);
+    let key = format!("read-large/{}", step % LARGE_NAMES);
+    let range = format!("bytes={first}-{}", first + length - 1);
+    let headers = [("range", range.as_str())];
+    let request = Request::new("GET", BUCKET, &key).headers(&headers);
+    let Answer { status, body_bytes, .. } =
+        client.stream(&request, &mut |_| {}).map_err(std::io::Error::from)?;
+    ensure!((status, body_bytes) == (206, length), "GET of {range}: {status}, {body_bytes} bytes");
+    Ok(length)
 }
 
 fn head(client: &mut Client, key: &str) -> Result<()> {

@@ -1,6 +1,6 @@
 //! What a connection runs over: TCP, or TLS above it.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,8 @@ use std::time::Duration;
 use anyhow::Result;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+const READ_AHEAD_BYTES: usize = 128 << 10;
 
 /// The authority whose certificates a client takes; it takes no others.
 #[derive(Clone, Debug)]
@@ -34,7 +36,31 @@ impl Trust {
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(TcpStream),
-    Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
+    Tls(Box<StreamOwned<ClientConnection, ReadAhead>>),
+}
+
+/// rustls asks for 4 KiB at a time; a system call for each would cost more than decrypting.
+#[derive(Debug)]
+pub(crate) struct ReadAhead(BufReader<TcpStream>);
+
+impl Read for ReadAhead {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer)
+    }
+}
+
+impl Write for ReadAhead {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.get_mut().write(bytes)
+    }
+
+    fn write_vectored(&mut self, pieces: &[io::IoSlice<'_>]) -> io::Result<usize> {
+        self.0.get_mut().write_vectored(pieces)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.get_mut().flush()
+    }
 }
 
 impl Stream {
@@ -49,6 +75,7 @@ impl Stream {
         stream.set_write_timeout(Some(timeout))?;
         let Some(trust) = trust else { return Ok(Self::Plain(stream)) };
         let connection = trust.connection(address.ip())?;
+        let stream = ReadAhead(BufReader::with_capacity(READ_AHEAD_BYTES, stream));
         Ok(Self::Tls(Box::new(StreamOwned::new(connection, stream))))
     }
 }

@@ -1,0 +1,160 @@
+//! `cargo xtask bench --beside PROGRAM`: the same work on this server and on others of its command
+//! line, on sixteen directories as 12+4.
+//!
+//! What is compared is measured by turns, odd rounds in the opposite order, so that drift of the
+//! machine favours nobody. Work comes in groups, each on new servers whose drives are removed
+//! afterwards: no group pays for what another has left, and the space that a run needs is that of one.
+
+mod report;
+mod stage;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use super::work::{Plan, Work};
+use super::{Options, history, raw};
+use crate::server;
+use crate::verdict::Verdict;
+use report::{Report, Sample};
+use stage::{Setup, Stage};
+
+/// In the order of the table. Sets that have lost drives take turns with the whole one.
+const GROUPS: [&[Work]; 10] = [
+    &[Work::GetLarge, Work::GetBusy, Work::GetRanges, Work::GetOneLost, Work::GetFourLost],
+    &[Work::GetTls],
+    &[Work::PutLarge],
+    &[Work::PutLargeSigned],
+    &[Work::PutStream],
+    &[Work::GetStream],
+    &[Work::NodesGet, Work::NodesPut],
+    &ON_REQUEST,
+    &[Work::PutSmall],
+    &[Work::GetSmall, Work::Head, Work::List],
+];
+const ON_REQUEST: [Work; 2] = [Work::PutMedium, Work::GetMedium];
+const ROUNDS: u32 = 5;
+const WINDOW: Duration = Duration::from_millis(1500);
+/// Before the first round, for a new server to take its memory.
+const WARMING: Duration = Duration::from_millis(300);
+const LISTED_KEYS: u64 = 3_000;
+
+pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
+    if options.record {
+        ensure!(options.work.is_empty(), "the pages take the whole table: leave out --work");
+        // Now, and not after minutes of measuring.
+        history::Page::open(history::PERFORMANCE)?;
+        history::Page::open(history::README)?;
+    }
+    let mut programs = vec![options.program()?];
+    let mut names = vec!["Basalt".to_owned()];
+    for other in &options.beside {
+        programs.push(server::program(Some(other))?);
+        names.push(other.file_name().unwrap_or_default().to_string_lossy().into_owned());
+    }
+    let plan = Plan {
+        window: options.seconds.unwrap_or(WINDOW),
+        listed_keys: options.keys.unwrap_or(LISTED_KEYS),
+        profile: options.profile,
+        connections: options.connections,
+    };
+    let rounds = options.rounds.unwrap_or(if options.short { 1 } else { ROUNDS });
+    let mut report = Report::new(names);
+    for group in GROUPS {
+        let kinds: Vec<Work> =
+            group.iter().copied().filter(|kind| is_chosen(*kind, &options.work)).collect();
+        let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
+        by_turns(&kinds, &programs, place.path(), &plan, rounds, &mut report)
+            .inspect_err(|_| println!("\nso far:\n\n{}", report.tables()))?;
+    }
+    println!("\n{}", report.tables());
+    if options.record {
+        report.record(rounds, plan.window)?;
+    }
+    Ok(Verdict { passed: report.len(), failed: 0 })
+}
+
+fn is_chosen(kind: Work, asked: &[Work]) -> bool {
+    if asked.is_empty() {
+        return !ON_REQUEST.contains(&kind);
+    }
+    let loses = |kind: &Work| matches!(Setup::of(*kind), Setup::Lost(_));
+    asked.contains(&kind) || (kind == Work::GetLarge && asked.iter().any(loses))
+}
+
+fn by_turns(
+    kinds: &[Work],
+    programs: &[PathBuf],
+    folder: &Path,
+    plan: &Plan,
+    rounds: u32,
+    report: &mut Report,
+) -> Result<()> {
+    let with_all = |kind: &Work| std::iter::repeat(*kind).zip(0..programs.len());
+    let mut turns: Vec<(Work, usize)> = kinds.iter().flat_map(with_all).collect();
+    let which = |server: usize| programs[server].display().to_string();
+    let mut stages = BTreeMap::new();
+    for &(kind, server) in &turns {
+        let (setup, place) = (Setup::of(kind), folder.join(stages.len().to_string()));
+        let stage = match stages.entry((setup, server)) {
+            Entry::Occupied(stage) => stage.into_mut(),
+            Entry::Vacant(free) => free.insert(
+                Stage::start(&programs[server], &place, setup).with_context(|| which(server))?,
+            ),
+        };
+        kind.prepare(&mut stage.target, plan).with_context(|| which(server))?;
+        if kind != Work::PutStream {
+            let warming = Plan { window: WARMING, ..*plan };
+            kind.measure(&stage.target, &warming, rounds).with_context(|| which(server))?;
+        }
+    }
+    for ((_, server), stage) in &stages {
+        stage.lose_drives().with_context(|| which(*server))?;
+    }
+    for round in 0..rounds {
+        for &(kind, server) in &turns {
+            print!("round {} of {rounds}, {:<16}", round + 1, report.name(server));
+            let plan =
+                Plan { profile: plan.profile && server == 0 && round + 1 == rounds, ..*plan };
+            let sample = turn(kind, &stages[&(Setup::of(kind), server)], folder, &plan, round);
+            report.add(kind, server, sample.with_context(|| which(server))?);
+        }
+        turns.reverse();
+    }
+    Ok(())
+}
+
+fn turn(kind: Work, stage: &Stage, folder: &Path, plan: &Plan, round: u32) -> Result<Sample> {
+    let before = stage.windows()?;
+    let watch = || kind.watch(&stage.target, plan, round);
+    let measured = if kind == Work::GetBusy { raw::while_busy(folder, watch)? } else { watch()? };
+    let after = stage.windows()?;
+    Ok(Sample {
+        cpu: kind.cpu(&measured, measured.server_cpu.expect("its processes are ours")),
+        rate: kind.rate(&measured),
+        windows: after.read - before.read,
+        hedged: after.hedged - before.hedged,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    #[test]
+    fn each_kind_can_be_chosen_and_a_loss_brings_the_whole_set_along() {
+        for &asked in Work::value_variants() {
+            let mut chosen = GROUPS.concat();
+            chosen.retain(|kind| is_chosen(*kind, &[asked]));
+            match asked {
+                Work::GetOneLost | Work::GetFourLost => assert_eq!(chosen, [Work::GetLarge, asked]),
+                _ => assert_eq!(chosen, [asked]),
+            }
+        }
+    }
+}
