@@ -63,18 +63,22 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     };
     let rounds = options.rounds.unwrap_or(if options.short { 1 } else { ROUNDS });
     let mut report = Report::new(names);
+    let mut failed = 0;
     for group in GROUPS {
         let kinds: Vec<Work> =
             group.iter().copied().filter(|kind| is_chosen(*kind, &options.work)).collect();
         let place = tempfile::tempdir_in(folder).context("a folder for the drives")?;
-        by_turns(&kinds, &programs, place.path(), &plan, rounds, &mut report)
-            .inspect_err(|_| println!("\nso far:\n\n{}", report.tables()))?;
+        if let Err(error) = by_turns(&kinds, &programs, place.path(), &plan, rounds, &mut report) {
+            println!("FAILED {kinds:?}: {error:#}");
+            failed += 1;
+        }
     }
     println!("\n{}", report.tables());
     if options.record {
+        ensure!(failed == 0, "nothing is recorded of a run in which work failed");
         report.record(rounds, plan.window)?;
     }
-    Ok(Verdict { passed: report.len(), failed: 0 })
+    Ok(Verdict { passed: report.len(), failed })
 }
 
 fn is_chosen(kind: Work, asked: &[Work]) -> bool {

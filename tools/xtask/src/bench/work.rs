@@ -30,6 +30,7 @@ const BUCKET: &str = "bench";
 const LISTED_BUCKET: &str = "bench-listed";
 const FILL_LIMIT: Duration = Duration::from_secs(3600);
 const TIMEOUT: Duration = Duration::from_secs(60);
+const RETRIES: usize = 3;
 const GIB: f64 = (1 << 30) as f64;
 const MIB: f64 = (1 << 20) as f64;
 /// The length of a range is that of a large object, halved up to so many times: 40 KiB to 10 MiB.
@@ -395,8 +396,20 @@ struct Names {
 }
 
 fn put(client: &mut Client, key: &str, payload: Payload<'_>) -> Result<()> {
-    let request = Request { payload, ..Request::new("PUT", BUCKET, key) };
-    ensure_ok(&client.call(&request).map_err(std::io::Error::from)?, "PUT")
+    write(client, &Request { payload, ..Request::new("PUT", BUCKET, key) })
+}
+
+/// Tries again where the server asks for that, as clients do, and says so. All attempts count as one operation.
+fn write(client: &mut Client, request: &Request<'_>) -> Result<()> {
+    let mut answer = client.call(request).map_err(std::io::Error::from)?;
+    for _ in 0..RETRIES {
+        if answer.status != 503 {
+            break;
+        }
+        println!("  PUT is tried again after 503: {}", text_of(&answer.body, "Message").concat());
+        answer = client.call(request).map_err(std::io::Error::from)?;
+    }
+    ensure_ok(&answer, "PUT")
 }
 
 fn put_small(client: &mut Client, target: &Target, key: &str) -> Result<()> {
@@ -485,8 +498,7 @@ fn fill(target: &Target, bucket: &str, prefix: &str, count: u64, body: &[u8]) ->
             return Ok(None);
         }
         let key = name(index);
-        let request = Request::new("PUT", bucket, &key).body(body);
-        ensure_ok(&client.call(&request).map_err(std::io::Error::from)?, "PUT")?;
+        write(client, &Request::new("PUT", bucket, &key).body(body))?;
         Ok(Some(1))
     })?;
     ensure!(filled.operations == count, "wrote {} of {count} objects in time", filled.operations);
