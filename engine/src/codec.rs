@@ -9,6 +9,8 @@
 //! a codec is a plain `&'static` anywhere.
 
 mod copies;
+mod field;
+mod kernel;
 mod reed_solomon;
 
 pub use copies::Copies;

@@ -2,56 +2,45 @@
 //! is chosen here and not by the crate's default, because the two rates give different parity and
 //! the crate's choice between them is a heuristic that may change. Parity is the same on every CPU.
 //!
-//! The crate's decoder costs about 125 us a call, whatever the length, puts 128 KiB on the stack for that
-//! time, and does the same work for one lost piece as for all. So it only tells how each lost piece is made of
-//! those that are there, once for each pattern of losses ([`Factors`]); that is a multiplication by a constant
-//! for each piece, and their sum.
+//! The crate's encoder copies a whole stripe and goes over it several times. Its transforms are called here in
+//! the same order on one tile of the stripe after the other, which stays in the nearest cache. Its decoder
+//! costs 125 us a call and is not used: a lost piece is a sum of others ([`super::field`], [`super::kernel`]).
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
-use reed_solomon_simd::EncoderResult;
-use reed_solomon_simd::engine::tables::get_exp_log;
-use reed_solomon_simd::engine::{DefaultEngine, Engine, GfElement};
-use reed_solomon_simd::rate::{HighRateDecoder, HighRateEncoder, RateDecoder, RateEncoder};
+use reed_solomon_simd::engine::utils::xor_within;
+use reed_solomon_simd::engine::{DefaultEngine, Engine, ShardsRefMut};
+use smallvec::SmallVec;
 
-use super::{Codec, PIECE_ALIGN_BYTES, TooFewPieces, check_rebuild};
+use super::kernel::{Block, FASTEST, Kernel, Term};
+use super::{Codec, PIECE_ALIGN_BYTES, TooFewPieces, check_rebuild, field};
+use crate::units::SET_DRIVES_MAX;
 
 #[derive(Debug)]
 pub struct ReedSolomon;
 
-type Encoder = HighRateEncoder<DefaultEngine>;
-type Decoder = HighRateDecoder<DefaultEngine>;
+const TILE_BLOCKS: usize = 256;
+
+/// Each block is one line of the cache.
+#[repr(align(64))]
+struct Tile([Block; TILE_BLOCKS]);
+
+type PerShard<T> = SmallVec<[T; SET_DRIVES_MAX]>;
 
 thread_local! {
-    // Kept from call to call: their work areas are reused while they are large enough.
-    static ENCODER: RefCell<Option<Encoder>> = const { RefCell::new(None) };
-    static DECODER: RefCell<Option<Decoder>> = const { RefCell::new(None) };
-    static COMBINER: RefCell<Option<Combiner>> = const { RefCell::new(None) };
+    static ENCODER: RefCell<(DefaultEngine, Box<Tile>)> =
+        RefCell::new((DefaultEngine::new(), Box::new(Tile([[0; _]; _]))));
 }
-
-/// Factors that a core remembers. A drive that is lost makes one for each place that it has in an order.
-const FACTORS_MAX: usize = 256;
-/// Blocks that are worked on at once: they stay in the nearest cache.
-const BATCH_BLOCKS: usize = 64;
-const BLOCK: usize = PIECE_ALIGN_BYTES;
-/// A block holds so many elements: the low bytes of all of them, then the high bytes.
-const BLOCK_ELEMENTS: usize = BLOCK / 2;
-
-const SHAPE: &str = "the shape of the stripe was checked";
 
 impl Codec for ReedSolomon {
     fn encode(&self, data: &[&[u8]], parity: &mut [&mut [u8]]) {
         let length_bytes = data.first().expect("at least one data piece").len();
         check_length(length_bytes);
-        if parity.is_empty() {
-            return;
+        assert!(data.iter().all(|piece| piece.len() == length_bytes), "equal pieces");
+        assert!(parity.iter().all(|piece| piece.len() == length_bytes), "equal pieces");
+        if !parity.is_empty() {
+            ENCODER.with_borrow_mut(|(engine, tile)| encode(engine, tile, data, parity));
         }
-        with_parity(data.len(), parity.len(), length_bytes, data.iter().copied(), |encoded| {
-            for (index, out) in parity.iter_mut().enumerate() {
-                out.copy_from_slice(encoded.recovery(index).expect(SHAPE));
-            }
-        });
     }
 
     fn rebuild(
@@ -60,130 +49,72 @@ impl Codec for ReedSolomon {
         present: &[Option<&[u8]>],
         missing: &mut [(usize, &mut [u8])],
     ) -> Result<(), TooFewPieces> {
-        let length_bytes = check_rebuild(data_shards, present, missing)?;
-        check_length(length_bytes);
-        let (data, parity) = present.split_at(data_shards);
-        if data.iter().all(Option::is_some) && !missing.is_empty() {
-            let pieces = data.iter().flatten().copied();
-            with_parity(data_shards, parity.len(), length_bytes, pieces, |encoded| {
-                for (shard, out) in missing.iter_mut() {
-                    out.copy_from_slice(encoded.recovery(*shard - data_shards).expect(SHAPE));
-                }
-            });
-            return Ok(());
-        }
-        COMBINER.with_borrow_mut(|combiner| {
-            let combiner = combiner.get_or_insert_with(Combiner::new);
-            for (shard, out) in missing {
-                combiner.make(data_shards, present, *shard, out);
-            }
-        });
+        check_length(check_rebuild(data_shards, present, missing)?);
+        rebuild(*FASTEST, data_shards, present, missing);
         Ok(())
     }
 }
 
-/// How a lost piece is made of others: the logarithm of the factor of each of them, in their order;
-/// `None` for a factor of 0.
-type Factors = Vec<Option<GfElement>>;
-
-/// Data shards, all shards, the shards that a piece is made of (one bit each), and the piece.
-type Loss = (usize, usize, u32, usize);
-
-/// Makes lost pieces as sums of products.
-struct Combiner {
-    engine: DefaultEngine,
-    known: BTreeMap<Loss, Factors>,
-}
-
-impl Combiner {
-    fn new() -> Self {
-        Self { engine: DefaultEngine::new(), known: BTreeMap::new() }
-    }
-
-    /// Makes the piece of `shard` from the first `data_shards` pieces that are there.
-    fn make(
-        &mut self,
-        data_shards: usize,
-        present: &[Option<&[u8]>],
-        shard: usize,
-        out: &mut [u8],
-    ) {
-        let there =
-            present.iter().enumerate().filter_map(|(shard, piece)| Some((shard, (*piece)?)));
-        let (sources, pieces): (Vec<usize>, Vec<&[u8]>) = there.take(data_shards).unzip();
-        let mask = sources.iter().fold(0, |mask, source| mask | 1 << source);
-        let loss = (data_shards, present.len(), mask, shard);
-        if self.known.len() >= FACTORS_MAX && !self.known.contains_key(&loss) {
-            self.known.clear();
-        }
-        let factors = self.known.entry(loss).or_insert_with(|| find_factors(loss, &sources));
-        let (out, _) = out.as_chunks_mut::<BLOCK>();
-        let mut product = [[0; BLOCK]; BATCH_BLOCKS];
-        for (batch, out) in out.chunks_mut(BATCH_BLOCKS).enumerate() {
-            out.fill([0; BLOCK]);
-            let product = &mut product[..out.len()];
-            for (piece, factor) in pieces.iter().zip(&*factors) {
-                let Some(factor) = factor else { continue };
-                let (piece, _) = piece.as_chunks::<BLOCK>();
-                product.copy_from_slice(&piece[batch * BATCH_BLOCKS..][..out.len()]);
-                self.engine.mul(product, *factor);
-                add(out, product);
+/// Parity is the transform of the sum of the inverse transforms of each `width` data pieces. The first half of
+/// the tile has that sum, the second what is added next.
+fn encode(engine: &DefaultEngine, tile: &mut Tile, data: &[&[u8]], parity: &mut [&mut [u8]]) {
+    let width = parity.len().next_power_of_two();
+    let step_bytes = size_of::<Tile>() / (2 * width);
+    for start in (0..data[0].len()).step_by(step_bytes) {
+        let range = start..data[0].len().min(start + step_bytes);
+        let mut work = ShardsRefMut::new(2 * width, range.len() / size_of::<Block>(), &mut tile.0);
+        for (number, pieces) in data.chunks(width).enumerate() {
+            let first = if number == 0 { 0 } else { width };
+            for (at, piece) in pieces.iter().enumerate() {
+                work[first + at].as_flattened_mut().copy_from_slice(&piece[range.clone()]);
+            }
+            work.zero(first + pieces.len()..first + width);
+            engine.ifft(&mut work, first, width, pieces.len(), (number + 1) * width);
+            if number > 0 {
+                xor_within(&mut work, 0, width, width);
             }
         }
+        engine.fft(&mut work, 0, width, parity.len(), 0);
+        for (at, piece) in parity.iter_mut().enumerate() {
+            piece[range.clone()].copy_from_slice(work[at].as_flattened());
+        }
     }
 }
 
-fn add(sum: &mut [[u8; BLOCK]], more: &[[u8; BLOCK]]) {
-    for (sum, more) in sum.as_flattened_mut().iter_mut().zip(more.as_flattened()) {
-        *sum ^= more;
+/// From the first `data_shards` pieces that are there.
+fn rebuild(
+    kernel: Kernel,
+    data_shards: usize,
+    present: &[Option<&[u8]>],
+    missing: &mut [(usize, &mut [u8])],
+) {
+    let there = (0..present.len()).filter(|shard| present[*shard].is_some());
+    let sources: PerShard<usize> = there.take(data_shards).collect();
+    for some in missing.chunks_mut(4) {
+        match some {
+            [a] => make(kernel, present, &sources, [a]),
+            [a, b] => make(kernel, present, &sources, [a, b]),
+            [a, b, c] => make(kernel, present, &sources, [a, b, c]),
+            [a, b, c, d] => make(kernel, present, &sources, [a, b, c, d]),
+            _ => unreachable!("one to four"),
+        }
     }
 }
 
-/// Finds factors by decoding one block: element `i` of it is 1 in the `i`th source and 0 in all others, so
-/// that of the lost piece is the factor of that source.
-fn find_factors((data_shards, shards, _, shard): Loss, sources: &[usize]) -> Factors {
-    assert!(sources.len() <= BLOCK_ELEMENTS);
-    let mut units = vec![[0; BLOCK]; sources.len()];
-    units.iter_mut().enumerate().for_each(|(element, unit)| unit[element] = 1);
-    let mut present = vec![None; shards];
-    for (source, unit) in sources.iter().zip(&units) {
-        present[*source] = Some(&unit[..]);
-    }
-    let mut out = [0; BLOCK];
-    decode(data_shards, &present, shard, &mut out);
-    let logarithms = &get_exp_log().log;
-    let factor = |element| u16::from_le_bytes([out[element], out[element + BLOCK_ELEMENTS]]);
-    let factors = (0..sources.len()).map(factor);
-    factors.map(|one| (one != 0).then(|| logarithms[usize::from(one)])).collect()
-}
-
-/// Makes the piece of `shard` by the crate's decoder, and of a parity shard by its encoder as well.
-fn decode(data_shards: usize, present: &[Option<&[u8]>], shard: usize, out: &mut [u8]) {
-    let (data, parity) = present.split_at(data_shards);
-    let length_bytes = out.len();
-    with_decoder(data_shards, parity.len(), length_bytes, |decoder| {
-        for (index, piece) in data.iter().enumerate() {
-            if let Some(piece) = piece {
-                decoder.add_original_shard(index, piece).expect(SHAPE);
-            }
-        }
-        for (index, piece) in parity.iter().enumerate() {
-            if let Some(piece) = piece {
-                decoder.add_recovery_shard(index, piece).expect(SHAPE);
-            }
-        }
-        let decoded = decoder.decode().expect(SHAPE);
-        if shard < data_shards {
-            return out.copy_from_slice(decoded.restored_original(shard).expect(SHAPE));
-        }
-        let pieces = data
-            .iter()
-            .enumerate()
-            .map(|(index, piece)| piece.or_else(|| decoded.restored_original(index)).expect(SHAPE));
-        with_parity(data_shards, parity.len(), length_bytes, pieces, |encoded| {
-            out.copy_from_slice(encoded.recovery(shard - data_shards).expect(SHAPE));
-        });
+fn make<const N: usize>(
+    kernel: Kernel,
+    present: &[Option<&[u8]>],
+    sources: &[usize],
+    wanted: [&mut (usize, &mut [u8]); N],
+) {
+    let parity_shards = present.len() - sources.len();
+    let mut rows =
+        wanted.each_ref().map(|(shard, _)| field::factors(parity_shards, sources, *shard));
+    let terms = sources.iter().map(|source| Term {
+        piece: present[*source].expect("a source is there").as_chunks().0,
+        factors: rows.each_mut().map(|row| row.next().expect("one for each source")),
     });
+    kernel.combine(&terms.collect::<PerShard<_>>(), wanted.map(|(_, out)| out.as_chunks_mut().0));
 }
 
 fn check_length(length_bytes: usize) {
@@ -191,55 +122,10 @@ fn check_length(length_bytes: usize) {
     assert!(whole, "a piece of {length_bytes} bytes");
 }
 
-fn with_parity<'a>(
-    data_shards: usize,
-    parity_shards: usize,
-    length_bytes: usize,
-    data: impl Iterator<Item = &'a [u8]>,
-    take: impl FnOnce(&EncoderResult<'_>),
-) {
-    ENCODER.with_borrow_mut(|slot| {
-        let encoder = match slot {
-            Some(encoder) => {
-                encoder.reset(data_shards, parity_shards, length_bytes).expect(SHAPE);
-                encoder
-            }
-            None => slot.insert(
-                Encoder::new(data_shards, parity_shards, length_bytes, DefaultEngine::new(), None)
-                    .expect(SHAPE),
-            ),
-        };
-        for piece in data {
-            encoder.add_original_shard(piece).expect("pieces have equal lengths");
-        }
-        take(&encoder.encode().expect(SHAPE));
-    });
-}
-
-fn with_decoder(
-    data_shards: usize,
-    parity_shards: usize,
-    length_bytes: usize,
-    work: impl FnOnce(&mut Decoder),
-) {
-    DECODER.with_borrow_mut(|slot| {
-        let decoder = match slot {
-            Some(decoder) => {
-                decoder.reset(data_shards, parity_shards, length_bytes).expect(SHAPE);
-                decoder
-            }
-            None => slot.insert(
-                Decoder::new(data_shards, parity_shards, length_bytes, DefaultEngine::new(), None)
-                    .expect(SHAPE),
-            ),
-        };
-        work(decoder);
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use reed_solomon_simd::engine::NoSimd;
+    use reed_solomon_simd::rate::{HighRateEncoder, RateEncoder};
 
     use super::*;
     use crate::checksum::crc64;
@@ -282,8 +168,36 @@ mod tests {
             return;
         }
         rebuilt.expect("enough pieces");
-        for (shard, out) in &outs {
-            assert!(*out == pieces[*shard], "{k} data, lost {lost:b}: shard {shard} differs");
+        let check = |missing: &mut [(usize, &mut [u8])], kernel: Kernel| {
+            for (shard, out) in missing {
+                assert!(**out == pieces[*shard], "{kernel:?}, {k} data, lost {lost:b}: {shard}");
+                out.fill(0xee);
+            }
+        };
+        check(&mut missing, *FASTEST);
+        for kernel in Kernel::all().filter(|kernel| *kernel != *FASTEST) {
+            rebuild(kernel, k, &present, &mut missing);
+            check(&mut missing, kernel);
+        }
+    }
+
+    /// Every k + m that a set can have.
+    fn shapes() -> impl Iterator<Item = (usize, usize)> {
+        (1..SET_DRIVES_MAX).flat_map(|k| (1..=SET_DRIVES_MAX - k).map(move |m| (k, m)))
+    }
+
+    #[test]
+    fn the_fastest_kernel_passes_its_check() {
+        assert_eq!(Kernel::all().next(), Some(*FASTEST));
+    }
+
+    #[test]
+    fn any_k_pieces_give_all_others_in_every_shape() {
+        for (k, m) in shapes() {
+            let pieces = stripe(k, m, 64, 5);
+            for lost in (0..1u32 << (k + m)).filter(|lost| lost.count_ones() as usize == m) {
+                lose_and_rebuild(&pieces, k, lost);
+            }
         }
     }
 
@@ -332,10 +246,12 @@ mod tests {
     }
 
     #[test]
-    fn parity_is_the_same_without_vector_instructions() {
-        for (k, m) in [(2, 2), (7, 5), (12, 4)] {
-            let pieces = stripe(k, m, 192, 3);
-            let mut plain = HighRateEncoder::new(k, m, 192, NoSimd::new(), None).expect("a shape");
+    fn parity_is_that_of_the_crates_own_encoder_without_vector_instructions() {
+        let length_bytes = size_of::<Tile>() + 192;
+        for (k, m) in shapes() {
+            let pieces = stripe(k, m, length_bytes, 3);
+            let mut plain =
+                HighRateEncoder::new(k, m, length_bytes, NoSimd::new(), None).expect("a shape");
             for piece in &pieces[..k] {
                 plain.add_original_shard(piece).expect("equal lengths");
             }
