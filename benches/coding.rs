@@ -14,6 +14,7 @@ use basalt_engine::codec::{REED_SOLOMON, codec_for};
 use basalt_engine::md5;
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, PayloadId};
 use bytes::Bytes;
+use sha2::{Digest, Sha256};
 
 const ROUNDS: usize = 9;
 /// Object bytes that one round of a measurement handles.
@@ -47,9 +48,19 @@ fn main() {
     let mut measurements = vec![run_checksums(), crc_of_body()];
     for (data, parity, unit_bytes) in [(2, 2, 128 << 10), (12, 4, 64 << 10)] {
         measurements.push(encode(data, parity, unit_bytes));
-        measurements.push(rebuild_one(data, parity, unit_bytes));
     }
-    measurements.extend([1, 2, 4, 8, 16].map(md5_streams));
+    for lost in [1, 4] {
+        measurements.extend(
+            [(4 << 10, 1), (64 << 10, 1), (1 << 20, 8)]
+                .map(|(piece_bytes, stripes)| rebuild(lost, piece_bytes, stripes)),
+        );
+    }
+    let cold = Bytes::from(vec![7; ROUND_BYTES]);
+    measurements.push(sha256_alone(cold.clone()));
+    for with_sha256 in [false, true] {
+        measurements
+            .extend([1, 2, 3, 4, 8, 16].map(|count| md5_streams(count, with_sha256, cold.clone())));
+    }
     for _ in 0..ROUNDS {
         measurements.iter_mut().for_each(Measurement::run);
     }
@@ -90,27 +101,39 @@ fn crc_of_body() -> Measurement {
     })
 }
 
-/// Streams that always have something to hash.
-fn md5_streams(count: usize) -> Measurement {
-    let piece = Bytes::from(vec![7; 256 << 10]);
-    Measurement::new(format!("MD5 of {count} streams"), move || {
+fn sha256_alone(bytes: Bytes) -> Measurement {
+    Measurement::new("SHA-256 in a pass of its own".to_owned(), move || {
+        black_box(Sha256::digest(&bytes));
+        bytes.len()
+    })
+}
+
+/// Streams that always have something to hash, each its own part of `bytes`.
+fn md5_streams(count: usize, with_sha256: bool, bytes: Bytes) -> Measurement {
+    let hashes = if with_sha256 { "MD5 and SHA-256" } else { "MD5" };
+    Measurement::new(format!("{hashes} of {count} streams"), move || {
         let mut streams = md5::Streams::default();
         let ids: Vec<md5::StreamId> = (0..count).map(|_| streams.open()).collect();
-        let turns = ROUND_BYTES / 2 / piece.len() / count;
-        for _ in 0..turns {
-            ids.iter().for_each(|id| streams.push(*id, piece.clone()));
-            streams.turn(ids[0], 0);
+        if with_sha256 {
+            ids.iter().for_each(|id| streams.ask_for_sha256(*id));
+        }
+        for (piece, id) in bytes.chunks(64 << 10).zip(ids.iter().cycle()) {
+            streams.push(*id, bytes.slice_ref(piece));
         }
         for id in ids {
             black_box(streams.finish(id));
         }
-        turns * count * piece.len()
+        bytes.len()
     })
 }
 
-fn pieces(count: usize, unit_bytes: usize) -> Vec<Vec<u8>> {
-    let byte = |piece: usize, at: usize| (piece * 31 + at * 7 + at / 251) as u8;
-    (0..count).map(|piece| (0..unit_bytes).map(|at| byte(piece, at)).collect()).collect()
+fn pieces(count: usize, unit_bytes: usize) -> Vec<Buffer> {
+    let piece = |number: usize| {
+        let mut piece = Buffer::zeroed(BlockCount::covering(unit_bytes as u64));
+        piece.fill(number as u8 | 1);
+        piece
+    };
+    (0..count).map(piece).collect()
 }
 
 fn encode(data: usize, parity: usize, unit_bytes: usize) -> Measurement {
@@ -121,40 +144,32 @@ fn encode(data: usize, parity: usize, unit_bytes: usize) -> Measurement {
     Measurement::new(name, move || {
         let stripe_bytes = data * unit_bytes;
         let stripes = ROUND_BYTES / stripe_bytes;
-        let source: Vec<&[u8]> = source.iter().map(Vec::as_slice).collect();
+        let source: Vec<&[u8]> = source.iter().map(|piece| &piece[..]).collect();
         for _ in 0..stripes {
-            let mut target: Vec<&mut [u8]> = target.iter_mut().map(Vec::as_mut_slice).collect();
+            let mut target: Vec<&mut [u8]> =
+                target.iter_mut().map(|piece| &mut piece[..]).collect();
             codec.encode(black_box(&source), &mut target);
         }
         stripes * stripe_bytes
     })
 }
 
-/// One lost data shard, a whole run of every shard in one call, as degraded reads do it.
-fn rebuild_one(data: usize, parity: usize, unit_bytes: usize) -> Measurement {
+/// Lost data shards of 12+4. One stripe stays in the caches; many long ones come from memory, as what drives have read.
+fn rebuild(lost: usize, piece_bytes: usize, stripes: usize) -> Measurement {
     let codec = codec_for(REED_SOLOMON).expect("it is known");
-    let run_bytes = 1 << 20;
-    let source = pieces(data, run_bytes);
-    let mut coded = pieces(parity, run_bytes);
-    {
-        let source: Vec<&[u8]> = source.iter().map(Vec::as_slice).collect();
-        let mut coded: Vec<&mut [u8]> = coded.iter_mut().map(Vec::as_mut_slice).collect();
-        codec.encode(&source, &mut coded);
-    }
-    let mut lost = vec![0; run_bytes];
-    let name = format!("rebuild one of {data}+{parity}, unit {} KiB", unit_bytes >> 10);
+    let (data, shards) = (12, 16);
+    let mut all = pieces(stripes * shards, piece_bytes);
+    let name = format!("rebuild {lost} of 12+4, {stripes} x pieces of {} KiB", piece_bytes >> 10);
     Measurement::new(name, move || {
-        let calls = (ROUND_BYTES / (data * run_bytes)).max(1);
-        let present: Vec<Option<&[u8]>> = source
-            .iter()
-            .chain(&coded)
-            .enumerate()
-            .map(|(shard, bytes)| (shard != 0).then_some(bytes.as_slice()))
-            .collect();
-        for _ in 0..calls {
-            let mut missing = [(0, lost.as_mut_slice())];
+        let calls = (ROUND_BYTES / (data * piece_bytes)).max(stripes);
+        for call in 0..calls {
+            let (gone, there) = all[call % stripes * shards..][..shards].split_at_mut(lost);
+            let mut present = vec![None; lost];
+            present.extend(there.iter().map(|piece| Some(&piece[..])));
+            let mut missing: Vec<_> =
+                gone.iter_mut().map(|piece| &mut piece[..]).enumerate().collect();
             codec.rebuild(data, black_box(&present), &mut missing).expect("enough are present");
         }
-        calls * data * run_bytes
+        calls * data * piece_bytes
     })
 }

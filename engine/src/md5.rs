@@ -6,22 +6,36 @@
 //! needs a stream's hash takes turns for it ([`Streams::turn`]), and the streams that hold most go along
 //! in the other lanes: a step costs the same whether one lane is filled or all. So it pays to ask late.
 //!
+//! A stream can give the SHA-256 of its bytes too, from the same pass over them.
+//!
 //! Algorithm: RFC 1321; side by side as in Intel's multi-buffer papers and isa-l_crypto.
 
+mod chains;
 mod lanes;
+mod sha256;
+mod steps;
 
+use std::array;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
-use lanes::{BLOCK, Kernel, LANES_MAX, State};
+use lanes::{Kernel, LANES_MAX};
+use steps::{BLOCK, START, State};
 
 /// Bytes of each lane that one turn hashes: one or two milliseconds, however many lanes are filled.
 pub const TURN_BYTES: usize = 1 << 20;
-/// Streams from which on lanes are faster than one stream after the other.
-const LANES_WORTH: usize = 2;
+/// Bytes of each lane that are hashed in both ways before the next: they are still in the cache then.
+const WARM_BYTES: usize = 16 << 10;
 
-const START: State = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
+/// What a stream comes to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Hashes {
+    pub md5: [u8; 16],
+    /// Where it was asked for.
+    pub sha256: Option<[u8; 32]>,
+}
 
 /// Names one stream of [`Streams`]. Not to be used after it was finished or dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +52,7 @@ pub struct Streams {
 /// One stream: what was hashed, and what was not yet.
 struct Stream {
     state: State,
+    sha256: Option<sha256::State>,
     length: u64,
     /// The start of a block that the next bytes complete.
     partial: [u8; BLOCK],
@@ -65,6 +80,13 @@ impl Streams {
                 StreamId(self.streams.len() - 1)
             }
         }
+    }
+
+    /// Has a stream that is still empty give its SHA-256 too.
+    pub fn ask_for_sha256(&mut self, id: StreamId) {
+        let stream = self.stream(id);
+        assert_eq!(stream.length, 0, "it is asked before the first byte");
+        stream.sha256 = Some(sha256::START);
     }
 
     /// Forgets a stream that nobody wants the hash of any more.
@@ -107,7 +129,7 @@ impl Streams {
     }
 
     /// The hash of all that was pushed. The stream is gone afterwards.
-    pub fn finish(&mut self, id: StreamId) -> [u8; 16] {
+    pub fn finish(&mut self, id: StreamId) -> Hashes {
         while self.pending_bytes(id) > 0 {
             self.turn(id, 0);
         }
@@ -147,22 +169,19 @@ impl Streams {
     fn step(&mut self, lanes: &mut Vec<Lane>, most_bytes: usize) -> usize {
         let shortest = lanes.iter().map(|lane| lane.blocks.len()).min().expect("not empty");
         let bytes = shortest.min(most_bytes);
-        if lanes.len() < LANES_WORTH {
-            for lane in &*lanes {
-                let stream = self.streams[lane.stream].as_mut().expect("its lane is at work");
-                lanes::one(&mut stream.state, &lane.blocks[..bytes]);
-            }
-        } else {
-            let mut states = [START; LANES_MAX];
-            let mut inputs: [&[u8]; LANES_MAX] = [&[]; LANES_MAX];
-            for (at, lane) in lanes.iter().enumerate() {
-                states[at] = self.streams[lane.stream].as_ref().expect("at work").state;
-                inputs[at] = &lane.blocks[..bytes];
-            }
-            self.kernel.run(&mut states, &inputs[..lanes.len()]);
-            for (lane, state) in lanes.iter().zip(states) {
-                self.streams[lane.stream].as_mut().expect("at work").state = state;
-            }
+        let mut states = [START; LANES_MAX];
+        let mut inputs: [&[u8]; LANES_MAX] = [&[]; LANES_MAX];
+        let mut sha256 = SmallVec::<[_; LANES_MAX]>::new();
+        lanes.sort_by_key(|lane| self.stream(StreamId(lane.stream)).sha256.is_none());
+        for (at, lane) in lanes.iter().enumerate() {
+            let stream = self.stream(StreamId(lane.stream));
+            (states[at], inputs[at]) = (stream.state, &lane.blocks[..bytes]);
+            sha256.extend(stream.sha256);
+        }
+        compress(self.kernel, &mut states, &mut sha256, &inputs[..lanes.len()]);
+        for (at, lane) in lanes.iter().enumerate() {
+            let stream = self.stream(StreamId(lane.stream));
+            (stream.state, stream.sha256) = (states[at], sha256.get(at).copied());
         }
         lanes.iter_mut().for_each(|lane| bytes::Buf::advance(&mut lane.blocks, bytes));
         for at in (0..lanes.len()).rev() {
@@ -177,10 +196,43 @@ impl Streams {
     }
 }
 
+/// Takes the MD5 of all inputs on, and the SHA-256 of as many of the first ones as there are states of it.
+fn compress(
+    kernel: Kernel,
+    md5: &mut [State; LANES_MAX],
+    sha256: &mut [sha256::State],
+    inputs: &[&[u8]],
+) {
+    match (sha256.as_chunks_mut::<2>(), inputs) {
+        (([], []), _) => kernel.run(md5, inputs),
+        (([], [state]), &[input]) => {
+            [md5[0]] = sha256::with_md5([md5[0]], array::from_mut(state), [input])
+        }
+        (([pair], []), &[one, two]) => {
+            [md5[0], md5[1]] = sha256::with_md5([md5[0], md5[1]], pair, [one, two])
+        }
+        ((pairs, odd), _) => {
+            for start in (0..inputs[0].len()).step_by(WARM_BYTES) {
+                let end = inputs[0].len().min(start + WARM_BYTES);
+                let warm: SmallVec<[_; LANES_MAX]> =
+                    inputs.iter().map(|input| &input[start..end]).collect();
+                kernel.run(md5, &warm);
+                for (pair, inputs) in pairs.iter_mut().zip(warm.as_chunks().0) {
+                    sha256::run(pair, *inputs);
+                }
+                if let [state] = odd {
+                    sha256::run(array::from_mut(state), [warm[2 * pairs.len()]]);
+                }
+            }
+        }
+    }
+}
+
 impl Stream {
     fn new() -> Self {
         Self {
             state: START,
+            sha256: None,
             length: 0,
             partial: [0; BLOCK],
             partial_bytes: 0,
@@ -236,20 +288,22 @@ impl Stream {
         self.pending.push_front(blocks);
     }
 
-    fn finish(mut self) -> [u8; 16] {
+    fn finish(self) -> Hashes {
         assert_eq!(self.pending_bytes, 0, "everything was hashed but the last block");
         let mut end = [0; 2 * BLOCK];
         end[..self.partial_bytes].copy_from_slice(&self.partial[..self.partial_bytes]);
         end[self.partial_bytes] = 0x80;
         let blocks = if self.partial_bytes < BLOCK - 8 { 1 } else { 2 };
         let bits = self.length.wrapping_mul(8);
-        end[blocks * BLOCK - 8..blocks * BLOCK].copy_from_slice(&bits.to_le_bytes());
-        lanes::one(&mut self.state, &end[..blocks * BLOCK]);
-        let mut hash = [0; 16];
-        for (out, word) in hash.chunks_exact_mut(4).zip(self.state) {
-            out.copy_from_slice(&word.to_le_bytes());
-        }
-        hash
+        let (end, bits_at) = (&mut end[..blocks * BLOCK], blocks * BLOCK - 8);
+        end[bits_at..].copy_from_slice(&bits.to_le_bytes());
+        let [md5] = chains::run([self.state], [end]);
+        let sha256 = self.sha256.map(|mut state| {
+            end[bits_at..].copy_from_slice(&bits.to_be_bytes());
+            sha256::run(array::from_mut(&mut state), [end]);
+            array::from_fn(|at| state[at / 4].to_be_bytes()[at % 4])
+        });
+        Hashes { md5: array::from_fn(|at| md5[at / 4].to_le_bytes()[at % 4]), sha256 }
     }
 }
 

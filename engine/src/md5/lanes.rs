@@ -1,9 +1,9 @@
 //! The compression function of MD5 on several states side by side: sixteen lanes with AVX-512, eight
-//! with AVX2, one after the other without. Which one is used is found out once, when a [`Kernel`] is
+//! with AVX2, two [`chains`] at a time without. Which one is used is found out once, when a [`Kernel`] is
 //! made. Up to eight lanes AVX-512 uses half of its registers' width, since turning the words of eight blocks
 //! around costs less than those of sixteen: full registers reach a fifth less with eight lanes filled.
 //!
-//! `unsafe` stands here for two reasons only: vector instructions that were found to be there, and
+//! `unsafe` stands here for vector instructions that were found to be there, an empty piece of assembly, and
 //! loads of whole blocks from slices whose length was checked.
 
 #![allow(clippy::wildcard_imports, reason = "every instruction used would be a name to import")]
@@ -11,11 +11,12 @@
 #[cfg(target_arch = "x86_64")]
 use std::arch::x86_64::*;
 
-/// Bytes of a block.
-pub(super) const BLOCK: usize = 64;
-pub(super) const LANES_MAX: usize = 16;
+use super::chains;
+use super::steps::{BLOCK, State};
+#[cfg(target_arch = "x86_64")]
+use super::steps::{Block, steps};
 
-pub(super) type State = [u32; 4];
+pub(super) const LANES_MAX: usize = 16;
 
 /// How lanes are hashed on this machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,6 +66,7 @@ impl Kernel {
         assert!(length.is_multiple_of(BLOCK) && inputs.len() <= self.lanes());
         assert!(inputs.iter().all(|input| input.len() == length), "lanes go in step");
         match self {
+            _ if inputs.len() <= 2 => in_pairs(states, inputs),
             #[cfg(target_arch = "x86_64")]
             Self::Avx512 if inputs.len() <= 8 => {
                 let mut all = [inputs[0]; 8];
@@ -89,112 +91,18 @@ impl Kernel {
                 // SAFETY: this kernel is made only where the processor has AVX2.
                 unsafe { avx2(states, &all) }
             }
-            Self::Scalar => {
-                for (state, input) in states.iter_mut().zip(inputs) {
-                    one(state, input);
-                }
-            }
+            Self::Scalar => in_pairs(states, inputs),
         }
     }
 }
 
-/// Takes one state on by whole blocks.
-pub(super) fn one(state: &mut State, blocks: &[u8]) {
-    let (blocks, rest) = blocks.as_chunks();
-    assert!(rest.is_empty(), "whole blocks");
-    md5::block_api::compress(state, blocks);
-}
-
-/// The constants of the steps: floor(2^32 * |sin(i + 1)|).
-const SINES: [u32; 64] = [
-    0xd76a_a478,
-    0xe8c7_b756,
-    0x2420_70db,
-    0xc1bd_ceee,
-    0xf57c_0faf,
-    0x4787_c62a,
-    0xa830_4613,
-    0xfd46_9501,
-    0x6980_98d8,
-    0x8b44_f7af,
-    0xffff_5bb1,
-    0x895c_d7be,
-    0x6b90_1122,
-    0xfd98_7193,
-    0xa679_438e,
-    0x49b4_0821,
-    0xf61e_2562,
-    0xc040_b340,
-    0x265e_5a51,
-    0xe9b6_c7aa,
-    0xd62f_105d,
-    0x0244_1453,
-    0xd8a1_e681,
-    0xe7d3_fbc8,
-    0x21e1_cde6,
-    0xc337_07d6,
-    0xf4d5_0d87,
-    0x455a_14ed,
-    0xa9e3_e905,
-    0xfcef_a3f8,
-    0x676f_02d9,
-    0x8d2a_4c8a,
-    0xfffa_3942,
-    0x8771_f681,
-    0x6d9d_6122,
-    0xfde5_380c,
-    0xa4be_ea44,
-    0x4bde_cfa9,
-    0xf6bb_4b60,
-    0xbebf_bc70,
-    0x289b_7ec6,
-    0xeaa1_27fa,
-    0xd4ef_3085,
-    0x0488_1d05,
-    0xd9d4_d039,
-    0xe6db_99e5,
-    0x1fa2_7cf8,
-    0xc4ac_5665,
-    0xf429_2244,
-    0x432a_ff97,
-    0xab94_23a7,
-    0xfc93_a039,
-    0x655b_59c3,
-    0x8f0c_cc92,
-    0xffef_f47d,
-    0x8584_5dd1,
-    0x6fa8_7e4f,
-    0xfe2c_e6e0,
-    0xa301_4314,
-    0x4e08_11a1,
-    0xf753_7e82,
-    0xbd3a_f235,
-    0x2ad7_d2bb,
-    0xeb86_d391,
-];
-
-/// The 64 steps on `$words` from `($a, $b, $c, $d)`, in the words of a vector: `$add`, `$rotate`
-/// (by a constant) and the four mixing functions.
-macro_rules! steps {
-    ($a:ident $b:ident $c:ident $d:ident, $words:ident, $ops:ident) => {
-        steps!(@round f, 0, 1, 0, [7, 12, 17, 22], $a $b $c $d, $words, $ops);
-        steps!(@round g, 16, 5, 1, [5, 9, 14, 20], $a $b $c $d, $words, $ops);
-        steps!(@round h, 32, 3, 5, [4, 11, 16, 23], $a $b $c $d, $words, $ops);
-        steps!(@round i, 48, 7, 0, [6, 10, 15, 21], $a $b $c $d, $words, $ops);
-    };
-    (@round $mix:ident, $first:literal, $times:literal, $plus:literal,
-     [$r0:literal, $r1:literal, $r2:literal, $r3:literal],
-     $a:ident $b:ident $c:ident $d:ident, $words:ident, $ops:ident) => {
-        // Four steps at a time turn (a, b, c, d) once around.
-        for quarter in 0..4 {
-            let at = |step: usize| ((4 * quarter + step) * $times + $plus) % 16;
-            let sine = |step: usize| SINES[$first + 4 * quarter + step];
-            $a = $ops::step::<$r0>($ops::$mix($b, $c, $d), $a, $b, $words[at(0)], sine(0));
-            $d = $ops::step::<$r1>($ops::$mix($a, $b, $c), $d, $a, $words[at(1)], sine(1));
-            $c = $ops::step::<$r2>($ops::$mix($d, $a, $b), $c, $d, $words[at(2)], sine(2));
-            $b = $ops::step::<$r3>($ops::$mix($c, $d, $a), $b, $c, $words[at(3)], sine(3));
+fn in_pairs(states: &mut [State], inputs: &[&[u8]]) {
+    for (states, inputs) in states.chunks_mut(2).zip(inputs.chunks(2)) {
+        match *inputs {
+            [one, two] => [states[0], states[1]] = chains::run([states[0], states[1]], [one, two]),
+            _ => [states[0]] = chains::run([states[0]], [inputs[0]]),
         }
-    };
+    }
 }
 
 /// What [`steps`] asks for, with AVX-512's functions of three operands and rotations, on vectors of either
@@ -225,15 +133,16 @@ macro_rules! avx512_ops {
 
         #[inline]
         #[target_feature(enable = $features)]
-        pub(super) fn step<const R: i32>(
+        pub(super) fn step(
             mixed: $words,
             a: $words,
             b: $words,
             word: $words,
             sine: u32,
+            rotation: i32,
         ) -> $words {
             let known = $add($add(a, word), $everywhere(sine as i32));
-            $add(b, $rotate::<R>($add(known, mixed)))
+            $add(b, $rotate($add(known, mixed), $everywhere(rotation)))
         }
     };
 }
@@ -249,7 +158,7 @@ mod sixteen {
         _mm512_ternarylogic_epi32,
         _mm512_add_epi32,
         _mm512_set1_epi32,
-        _mm512_rol_epi32
+        _mm512_rolv_epi32
     );
 
     /// Word `w` of row `r` becomes word `r` of row `w`.
@@ -303,7 +212,8 @@ fn avx512(states: &mut [State; 16], inputs: &[&[u8]; 16]) {
         });
         let words = ops::transpose(rows);
         let [mut a, mut b, mut c, mut d] = state;
-        steps!(a b c d, words, ops);
+        let word = |at: usize| words[at];
+        steps!(a b c d, word, ops);
         for (sum, word) in state.iter_mut().zip([a, b, c, d]) {
             *sum = _mm512_add_epi32(*sum, word);
         }
@@ -327,20 +237,17 @@ macro_rules! eight_lanes {
         };
         let mut state = [0, 1, 2, 3].map(|at| load(std::array::from_fn(|lane| $states[lane][at])));
         for block in 0..$inputs[0].len() / BLOCK {
-            let half = |start: usize| {
-                let rows: [__m256i; 8] = std::array::from_fn(|lane| {
-                    let bytes = $inputs[lane][block * BLOCK + start..].first_chunk::<32>();
-                    let bytes = bytes.expect("in step");
-                    // SAFETY: 32 bytes are there to be read, and the load asks for no alignment.
-                    unsafe { _mm256_loadu_si256(bytes.as_ptr().cast()) }
-                });
-                rows
-            };
-            let (first, second) = (eight::transpose(half(0)), eight::transpose(half(32)));
-            let words: [__m256i; 16] =
-                std::array::from_fn(|at| if at < 8 { first[at] } else { second[at - 8] });
+            let mut rows = [[_mm256_setzero_si256(); 8]; 2];
+            for (lane, input) in $inputs.iter().enumerate() {
+                let bytes: &Block = &input.as_chunks().0[block];
+                // SAFETY: any 64 bytes are two vectors.
+                let halves = unsafe { std::mem::transmute::<Block, [__m256i; 2]>(*bytes) };
+                [rows[0][lane], rows[1][lane]] = halves;
+            }
+            let words = [eight::transpose(rows[0]), eight::transpose(rows[1])];
             let [mut a, mut b, mut c, mut d] = state;
-            steps!(a b c d, words, $ops);
+            let word = |at: usize| words[at / 8][at % 8];
+            steps!(a b c d, word, $ops);
             for (sum, word) in state.iter_mut().zip([a, b, c, d]) {
                 *sum = _mm256_add_epi32(*sum, word);
             }
@@ -366,50 +273,64 @@ mod half_of_sixteen {
         _mm256_ternarylogic_epi32,
         _mm256_add_epi32,
         _mm256_set1_epi32,
-        _mm256_rol_epi32
+        _mm256_rolv_epi32
     );
 }
 
-/// Words of eight lanes.
+/// Words of eight lanes. As little waits for the newest word as in [`chains`], and by the same means.
 #[cfg(target_arch = "x86_64")]
 mod eight {
     use super::*;
 
     #[inline]
     #[target_feature(enable = "avx2")]
-    pub(super) fn f(x: __m256i, y: __m256i, z: __m256i) -> __m256i {
-        _mm256_xor_si256(z, _mm256_and_si256(x, _mm256_xor_si256(y, z)))
-    }
-    #[inline]
-    #[target_feature(enable = "avx2")]
-    pub(super) fn g(x: __m256i, y: __m256i, z: __m256i) -> __m256i {
-        f(z, x, y)
-    }
-    #[inline]
-    #[target_feature(enable = "avx2")]
-    pub(super) fn h(x: __m256i, y: __m256i, z: __m256i) -> __m256i {
-        _mm256_xor_si256(x, _mm256_xor_si256(y, z))
-    }
-    #[inline]
-    #[target_feature(enable = "avx2")]
-    pub(super) fn i(x: __m256i, y: __m256i, z: __m256i) -> __m256i {
-        let not_z = _mm256_xor_si256(z, _mm256_set1_epi32(-1));
-        _mm256_xor_si256(y, _mm256_or_si256(x, not_z))
+    fn computed(mut words: __m256i) -> __m256i {
+        // SAFETY: there is no instruction.
+        unsafe {
+            std::arch::asm!("/* {0} */", inout(ymm_reg) words, options(nomem, nostack, preserves_flags));
+        }
+        words
     }
 
     #[inline]
     #[target_feature(enable = "avx2")]
-    pub(super) fn step<const R: i32>(
-        mixed: __m256i,
+    pub(super) fn f(x: __m256i, y: __m256i, z: __m256i) -> (__m256i, __m256i) {
+        (
+            _mm256_setzero_si256(),
+            _mm256_xor_si256(z, _mm256_and_si256(x, computed(_mm256_xor_si256(y, z)))),
+        )
+    }
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    pub(super) fn g(x: __m256i, y: __m256i, z: __m256i) -> (__m256i, __m256i) {
+        (_mm256_andnot_si256(z, y), _mm256_and_si256(x, z))
+    }
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    pub(super) fn h(x: __m256i, y: __m256i, z: __m256i) -> (__m256i, __m256i) {
+        (_mm256_setzero_si256(), _mm256_xor_si256(x, computed(_mm256_xor_si256(y, z))))
+    }
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    pub(super) fn i(x: __m256i, y: __m256i, z: __m256i) -> (__m256i, __m256i) {
+        let not_z = _mm256_xor_si256(z, _mm256_set1_epi32(-1));
+        (_mm256_setzero_si256(), _mm256_xor_si256(y, _mm256_or_si256(x, not_z)))
+    }
+
+    #[inline]
+    #[target_feature(enable = "avx2")]
+    pub(super) fn step(
+        (early, late): (__m256i, __m256i),
         a: __m256i,
         b: __m256i,
         word: __m256i,
         sine: u32,
+        rotation: i32,
     ) -> __m256i {
         let known = _mm256_add_epi32(_mm256_add_epi32(a, word), _mm256_set1_epi32(sine as i32));
-        let sum = _mm256_add_epi32(known, mixed);
-        let left = _mm256_sll_epi32(sum, _mm_cvtsi32_si128(R));
-        let right = _mm256_srl_epi32(sum, _mm_cvtsi32_si128(32 - R));
+        let sum = _mm256_add_epi32(computed(_mm256_add_epi32(known, early)), late);
+        let left = _mm256_sll_epi32(sum, _mm_cvtsi32_si128(rotation));
+        let right = _mm256_srl_epi32(sum, _mm_cvtsi32_si128(32 - rotation));
         _mm256_add_epi32(b, _mm256_or_si256(left, right))
     }
 
@@ -473,7 +394,7 @@ mod tests {
                     kernel.run(&mut states, &inputs);
                     for (lane, input) in inputs.iter().enumerate() {
                         let mut expected = start(lane as u32);
-                        one(&mut expected, input);
+                        md5::block_api::compress(&mut expected, input.as_chunks().0);
                         assert_eq!(states[lane], expected, "{kernel:?}, lane {lane} of {lanes}");
                     }
                 }

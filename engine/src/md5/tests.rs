@@ -1,12 +1,27 @@
 //! Compared with the reference for all short lengths, all cuts, and random mixes of streams.
 
 use md5::{Digest, Md5};
+use sha2::Sha256;
 
 use super::*;
 use crate::sim::Prng;
 
-fn reference(bytes: &[u8]) -> [u8; 16] {
-    Md5::digest(bytes).into()
+/// Two of three bodies are asked for it, and their length tells which.
+fn wants_sha256(length: usize) -> bool {
+    length % 3 != 1
+}
+
+fn open_for(streams: &mut Streams, length: usize) -> StreamId {
+    let id = streams.open();
+    if wants_sha256(length) {
+        streams.ask_for_sha256(id);
+    }
+    id
+}
+
+fn reference(bytes: &[u8]) -> Hashes {
+    let sha256 = wants_sha256(bytes.len()).then(|| Sha256::digest(bytes).into());
+    Hashes { md5: Md5::digest(bytes).into(), sha256 }
 }
 
 fn body(length: usize, salt: usize) -> Bytes {
@@ -19,7 +34,7 @@ fn every_length_up_to_some_blocks_in_any_two_pieces() {
     for length in 0..300 {
         let body = body(length, 0);
         for cut in [0, 1, 63, 64, 65, length / 2, length].map(|cut| cut.min(length)) {
-            let id = streams.open();
+            let id = open_for(&mut streams, length);
             streams.push(id, body.slice(..cut));
             streams.push(id, body.slice(cut..));
             assert_eq!(streams.finish(id), reference(&body), "{length} bytes cut at {cut}");
@@ -36,6 +51,27 @@ fn random_mixes_of_streams_of_all_kernels() {
     }
 }
 
+#[test]
+fn any_number_of_lanes_with_any_number_that_want_sha256() {
+    let lengths = [0, 1, 2].map(|more| 2 * WARM_BYTES + BLOCK + more);
+    let length = |wanted| lengths.into_iter().find(|one| wants_sha256(*one) == wanted).unwrap();
+    for count in 1..=LANES_MAX {
+        for plain in 0..=count {
+            let mut streams = Streams::default();
+            let mut open = Vec::new();
+            for lane in 0..count {
+                let body = body(length(lane >= plain), lane);
+                let id = open_for(&mut streams, body.len());
+                open.push((id, reference(&body)));
+                streams.push(id, body);
+            }
+            for (id, expected) in open {
+                assert_eq!(streams.finish(id), expected, "{plain} of {count} without");
+            }
+        }
+    }
+}
+
 /// Streams that open, get pieces, are run, closed and finished in any order.
 fn mix(kernel: Kernel, seed: u64) {
     let mut prng = Prng::new(seed);
@@ -46,7 +82,7 @@ fn mix(kernel: Kernel, seed: u64) {
         if open.len() < most {
             let most = [10, 200, 5_000, 60_000][prng.index(4)];
             let length = prng.index(most);
-            open.push((streams.open(), body(length, salt), 0));
+            open.push((open_for(&mut streams, length), body(length, salt), 0));
         }
         let at = prng.index(open.len());
         let (id, body, pushed) = &mut open[at];
@@ -80,7 +116,7 @@ fn mix(kernel: Kernel, seed: u64) {
 fn who_takes_turns_takes_the_others_along() {
     let mut streams = Streams::default();
     let long = body(2 * TURN_BYTES + BLOCK, 1);
-    let [one, two] = [0, 1].map(|_| streams.open());
+    let [one, two] = [long.len(), TURN_BYTES / 2].map(|length| open_for(&mut streams, length));
     streams.push(one, long.clone());
     streams.push(two, long.slice(..TURN_BYTES / 2));
     assert!(!streams.is_alone());

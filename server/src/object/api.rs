@@ -19,6 +19,12 @@ pub trait Source {
     /// than that is an error.
     fn next(&mut self) -> impl Future<Output = std::result::Result<Option<Bytes>, SourceError>>;
 
+    /// Offers to bring the SHA-256 of all bytes to [`Self::finish`], which costs less beside their MD5
+    /// than by itself. Whether that is wanted; who is told so has to bring it.
+    fn delegate_sha256(&mut self) -> bool {
+        false
+    }
+
     /// Called once after the end: every signature and checksum is verified now, before anything
     /// becomes visible. Returns the checksums to keep with the object.
     /// `sums` are those of all bytes, which the object layer has anyway.
@@ -30,14 +36,16 @@ pub trait Source {
 pub struct Sums {
     pub md5: [u8; 16],
     pub crc64: u64,
+    /// Only after [`Source::delegate_sha256`].
+    pub sha256: Option<[u8; 32]>,
 }
 
 impl Sums {
     pub fn of(bytes: &[u8]) -> Self {
-        Self { md5: Md5::digest(bytes).into(), crc64: crc64(bytes) }
+        Self { md5: Md5::digest(bytes).into(), crc64: crc64(bytes), sha256: None }
     }
 
-    /// Whether a checksum is among them.
+    /// Whether a checksum is always among them.
     pub fn have(algorithm: Algorithm) -> bool {
         matches!(algorithm, Algorithm::Md5 | Algorithm::Crc64Nvme)
     }
@@ -47,6 +55,7 @@ impl Sums {
         match algorithm {
             Algorithm::Md5 => Some(self.md5.to_vec()),
             Algorithm::Crc64Nvme => Some(self.crc64.to_be_bytes().to_vec()),
+            Algorithm::Sha256 => self.sha256.map(Vec::from),
             _ => None,
         }
     }

@@ -37,7 +37,7 @@ pub(super) struct Expected {
 /// One hash over the body, and what it is compared with.
 struct Check {
     algorithm: Algorithm,
-    /// `None` where it is among the sums that every body gets.
+    /// `None` where it is among the sums that `finish` is given.
     hasher: Option<Hasher>,
     stated: Stated,
     /// The payload hash of the signature, where it is this algorithm's.
@@ -345,6 +345,12 @@ impl<B: Body<Data = Bytes> + Unpin, R: Runtime> Source for RequestBody<'_, B, R>
             }
         }
         Ok(Some(bytes))
+    }
+
+    fn delegate_sha256(&mut self) -> bool {
+        let mut checks = self.expected.checks.iter_mut();
+        let check = checks.find(|check| check.algorithm == Algorithm::Sha256);
+        self.received == 0 && check.is_some_and(|check| check.hasher.take().is_some())
     }
 
     fn finish(&mut self, sums: &Sums) -> Result<Vec<Checksum>, SourceError> {

@@ -1,7 +1,7 @@
 //! What is computed of every body: its MD5 for the ETag, its CRC64NVME as the checksum that an object has
 //! where its writer states none. All bodies that one core takes are hashed side by side ([`basalt_engine::md5`]):
 //! each leaves its bytes here, in the buffers that drives write meanwhile, and who comes to need its hash
-//! takes the others along.
+//! takes the others along. A SHA-256 that signature or checksum need comes from the same pass.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -9,11 +9,11 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use basalt_engine::checksum::{Crc64, RunChecksums};
-use basalt_engine::md5::{StreamId, Streams};
+use basalt_engine::md5::{Hashes, StreamId, Streams};
 use basalt_engine::units::BLOCK_BYTES;
 use bytes::Bytes;
 
-use crate::object::api::Sums;
+use crate::object::api::{Source, Sums};
 
 /// Below this a body is hashed at once: company would save less than looking for it costs.
 const COMPANY_BYTES: usize = 16 << 10;
@@ -32,6 +32,15 @@ pub(in crate::object) struct BodyHash {
 }
 
 impl Hashing {
+    /// For all bytes of `body`, with the SHA-256 if that is to be checked.
+    pub(in crate::object) fn begin_for(&self, body: &mut impl Source) -> BodyHash {
+        let hash = self.begin();
+        if body.delegate_sha256() {
+            self.0.borrow_mut().ask_for_sha256(hash.id);
+        }
+        hash
+    }
+
     pub(in crate::object) fn begin(&self) -> BodyHash {
         let id = self.0.borrow_mut().open();
         BodyHash {
@@ -94,8 +103,8 @@ impl BodyHash {
             self.reach(self.pushed_bytes).await;
         }
         self.finished = true;
-        let md5 = self.streams.borrow_mut().finish(self.id);
-        Sums { md5, crc64: self.crc.finish() }
+        let Hashes { md5, sha256 } = self.streams.borrow_mut().finish(self.id);
+        Sums { md5, crc64: self.crc.finish(), sha256 }
     }
 
     fn pending_bytes(&self) -> usize {

@@ -49,8 +49,8 @@ pub(in crate::object) async fn stage<M: Mailbox, R: Runtime>(
     layout: Layout,
     body: &mut impl Source,
 ) -> Result<Staged> {
+    let mut hash = store.hashing().begin_for(body);
     let mut intake = Intake::new(body, layout.bytes);
-    let mut hash = store.hashing().begin();
     if layout.is_co_staged() {
         let bytes = intake.take_all().await?;
         hash.push(bytes.clone());

@@ -99,6 +99,23 @@ fn the_signed_hash_is_checked() {
 }
 
 #[test]
+fn a_delegated_hash_is_checked_in_place_of_an_own() {
+    let signed: [u8; 32] = Sha256::digest(BODY).into();
+    let found = [7; 32];
+    let mismatch = SourceError::PayloadHashMismatch { signed, found };
+    for (brought, outcome) in [(signed, Ok(vec![crc64()])), (found, Err(mismatch))] {
+        let request = request(&sha256_hex(BODY)).with("content-length", "11");
+        let expected = expected(request, Checksums::BODY).expect("valid");
+        let watch = Watch::new(TestRuntime::default(), Patience::default());
+        let mut frames = Frames::of([BODY]);
+        let mut body = RequestBody::new(&mut frames, &watch, expected);
+        assert!(body.delegate_sha256());
+        run(async { while body.next().await.expect("well-formed").is_some() {} });
+        assert_eq!(body.finish(&Sums { sha256: Some(brought), ..Sums::of(BODY) }), outcome);
+    }
+}
+
+#[test]
 fn one_hash_serves_signature_and_checksum() {
     let base64 = BASE64.encode(Sha256::digest(BODY));
     let good = request(&sha256_hex(BODY))

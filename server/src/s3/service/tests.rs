@@ -167,6 +167,17 @@ fn what_does_not_verify_never_becomes_visible() {
 }
 
 #[test]
+fn a_signed_body_is_taken_in_every_way_of_staging() {
+    let world = world();
+    for length in [0, 1, 4096, 50_001, 5_000_001] {
+        let data = bytes(length);
+        let hash = crate::s3::testing::sha256_hex(&data);
+        let put = TestRequest::new("PUT", "/bucket/key", &hash).sign();
+        assert_eq!(world.send(&put, &data).status, 200, "{length} bytes");
+    }
+}
+
+#[test]
 fn parts_of_an_object_can_be_read() {
     let world = world();
     let data = bytes(300_000);

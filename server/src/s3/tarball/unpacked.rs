@@ -81,7 +81,7 @@ impl<S: Source, C: Clock> Unpacked<S, C> {
     pub(super) fn finish(mut self) -> Result<([u8; 16], Vec<Checksum>), SourceError> {
         let md5 = self.md5.finish().try_into().expect("an MD5");
         let crc64 = u64::from_be_bytes(self.crc64.finish().try_into().expect("a CRC64"));
-        Ok((md5, self.body.finish(&Sums { md5, crc64 })?))
+        Ok((md5, self.body.finish(&Sums { md5, crc64, sha256: None })?))
     }
 
     async fn begin(&mut self) -> Result<Format, SourceError> {
