@@ -49,7 +49,26 @@ pub struct Streams {
     kernel: Kernel,
 }
 
+/// A stream that was taken out of [`Streams`], to be hashed on any thread.
+#[derive(Clone)]
+pub struct Lent(Stream);
+
+impl Lent {
+    /// With all that was pushed hashed.
+    #[must_use]
+    pub fn hashed(self) -> Self {
+        let mut streams = Streams::default();
+        let id = streams.open();
+        streams.take_back(id, self);
+        while streams.pending_bytes(id) > 0 {
+            streams.turn(id, 0);
+        }
+        streams.lend(id)
+    }
+}
+
 /// One stream: what was hashed, and what was not yet.
+#[derive(Clone)]
 struct Stream {
     state: State,
     sha256: Option<sha256::State>,
@@ -100,6 +119,16 @@ impl Streams {
         stream.length += bytes.len() as u64;
         stream.pending_bytes += bytes.len();
         stream.pending.push_back(bytes);
+    }
+
+    /// Nothing may be pushed until it is taken back.
+    pub fn lend(&mut self, id: StreamId) -> Lent {
+        Lent(std::mem::replace(self.stream(id), Stream::new()))
+    }
+
+    pub fn take_back(&mut self, id: StreamId, lent: Lent) {
+        let meanwhile = std::mem::replace(self.stream(id), lent.0);
+        assert_eq!(meanwhile.length, 0, "nothing is pushed to a stream that is lent");
     }
 
     /// Whether only one stream is open: nobody could go along.

@@ -57,6 +57,15 @@ pub trait Aside {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = io::Result<T>>;
+
+    /// As [`Self::aside`], on another processor where there is one: for milliseconds of computing beside which this
+    /// core has work of its own.
+    fn elsewhere<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> {
+        self.aside(work)
+    }
 }
 
 /// A core as everything above sees it.

@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::thread;
 
 use super::GlommioRuntime;
+use super::cores::keep_off;
 use super::doorbell::{Core, Signal};
 use crate::seam::Aside;
 
@@ -23,6 +24,20 @@ impl Aside for GlommioRuntime {
             let _ = report.send(work());
         })
         .await
+    }
+
+    async fn elsewhere<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let (go, is_moved) = sync_channel::<()>(0);
+        let (thread, answer) = begin(&self.core, "elsewhere".to_owned(), move |report| {
+            let _ = is_moved.recv();
+            drop(report.send(work()));
+        })?;
+        keep_off(&thread, self.core.cpu);
+        drop((go, thread));
+        answer.await
     }
 }
 
@@ -57,11 +72,20 @@ pub(super) async fn on_thread<T: Send + 'static>(
     name: String,
     body: impl FnOnce(Report<T>) + Send + 'static,
 ) -> io::Result<T> {
+    // It stays on the processor of its core: to wake it costs least there.
+    let (_, answer) = begin(core, name, body)?;
+    answer.await
+}
+
+fn begin<T: Send + 'static>(
+    core: &Core,
+    name: String,
+    body: impl FnOnce(Report<T>) + Send + 'static,
+) -> io::Result<(thread::JoinHandle<()>, impl Future<Output = io::Result<T>>)> {
     let (sender, receiver) = sync_channel(1);
     let report = Report { sender: Some(sender), home: Arc::clone(&core.signal) };
-    // It stays on the processor of its core: to wake it costs least there.
-    thread::Builder::new().name(name).spawn(move || body(report))?;
-    poll_fn(|context| {
+    let thread = thread::Builder::new().name(name).spawn(move || body(report))?;
+    let answer = poll_fn(move |context| {
         // First say that we wait, then look: an answer that comes in between is not missed.
         core.wake_at_bell(context.waker());
         match receiver.try_recv() {
@@ -71,8 +95,8 @@ pub(super) async fn on_thread<T: Send + 'static>(
                 Poll::Ready(Err(io::Error::other("its thread panicked")))
             }
         }
-    })
-    .await
+    });
+    Ok((thread, answer))
 }
 
 #[cfg(test)]

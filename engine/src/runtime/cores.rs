@@ -9,6 +9,7 @@
 
 use std::future::{Future, poll_fn};
 use std::io;
+use std::os::unix::thread::JoinHandleExt;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::rc::Rc;
@@ -251,6 +252,19 @@ pub fn allowed_processors() -> io::Result<Vec<usize>> {
     let limit = usize::try_from(libc::CPU_SETSIZE).expect("a small constant");
     // SAFETY: the index is below the size of the set.
     Ok((0..limit).filter(|&cpu| unsafe { libc::CPU_ISSET(cpu, &set) }).collect())
+}
+
+/// Lets a thread run on all processors of this process but one. A wish: where there is no other, it stays. The thread
+/// must not have ended, or it is the caller who is moved.
+pub(super) fn keep_off(thread: &std::thread::JoinHandle<()>, cpu: usize) {
+    // SAFETY: an all-zero set is a valid, empty one, and valid for its size; `cpu` came from a set of this size; the
+    // thread is neither joined nor detached while its handle is borrowed.
+    unsafe {
+        let mut set: libc::cpu_set_t = std::mem::zeroed();
+        libc::sched_getaffinity(libc::getpid(), size_of_val(&set), &raw mut set);
+        libc::CPU_CLR(cpu, &mut set);
+        libc::pthread_setaffinity_np(thread.as_pthread_t(), size_of_val(&set), &raw const set);
+    }
 }
 
 /// Pins the calling thread.

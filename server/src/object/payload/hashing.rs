@@ -2,16 +2,22 @@
 //! where its writer states none. All bodies that one core takes are hashed side by side ([`basalt_engine::md5`]):
 //! each leaves its bytes here, in the buffers that drives write meanwhile, and who comes to need its hash
 //! takes the others along. A SHA-256 that signature or checksum need comes from the same pass.
+//!
+//! A long body that is alone on its core is hashed on another processor, window by window, while its core takes the next.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
 
 use basalt_engine::checksum::{Crc64, RunChecksums};
-use basalt_engine::md5::{Hashes, StreamId, Streams};
+use basalt_engine::md5::{Hashes, Lent, StreamId, Streams};
+use basalt_engine::seam::Runtime;
 use basalt_engine::units::BLOCK_BYTES;
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, MaybeDone, maybe_done};
 
 use crate::object::api::{Source, Sums};
 
@@ -28,7 +34,16 @@ pub(in crate::object) struct BodyHash {
     streams: Rc<RefCell<Streams>>,
     id: StreamId,
     pushed_bytes: u64,
+    elsewhere: Option<Box<Elsewhere>>,
     finished: bool,
+}
+
+/// The stream of a body while another processor has it.
+struct Elsewhere {
+    hashed: MaybeDone<LocalBoxFuture<'static, Lent>>,
+    /// Bytes of the body that were hashed before.
+    from: u64,
+    pushed_since: Vec<Bytes>,
 }
 
 impl Hashing {
@@ -48,6 +63,7 @@ impl Hashing {
             streams: self.0.clone(),
             id,
             pushed_bytes: 0,
+            elsewhere: None,
             finished: false,
         }
     }
@@ -76,11 +92,44 @@ impl BodyHash {
     /// The MD5 is computed later.
     fn push_to_md5(&mut self, bytes: Bytes) {
         self.pushed_bytes += bytes.len() as u64;
-        self.streams.borrow_mut().push(self.id, bytes);
+        match &mut self.elsewhere {
+            Some(elsewhere) => elsewhere.pushed_since.push(bytes),
+            None => self.streams.borrow_mut().push(self.id, bytes),
+        }
+    }
+
+    /// As [`Self::go_ahead_if_alone`], for who has more of the body to take meanwhile.
+    pub(in crate::object) async fn go_elsewhere_if_alone(&mut self, runtime: &impl Runtime) {
+        self.come_back().await;
+        if !self.streams.borrow().is_alone() {
+            return;
+        }
+        let from = self.pushed_bytes - self.pending_bytes() as u64;
+        let (lent, runtime) = (self.streams.borrow_mut().lend(self.id), runtime.clone());
+        let hashed = async move {
+            // Where no thread is to be had, it comes back as it went.
+            let as_it_went = lent.clone();
+            runtime.elsewhere(move || lent.hashed()).await.unwrap_or(as_it_went)
+        };
+        let mut hashed = maybe_done(hashed.boxed_local());
+        // It begins with the first look.
+        let _ = futures_util::poll!(&mut hashed);
+        self.elsewhere = Some(Box::new(Elsewhere { hashed, from, pushed_since: Vec::new() }));
+    }
+
+    async fn come_back(&mut self) {
+        let Some(elsewhere) = &mut self.elsewhere else { return };
+        (&mut elsewhere.hashed).await;
+        let mut streams = self.streams.borrow_mut();
+        streams
+            .take_back(self.id, Pin::new(&mut elsewhere.hashed).take_output().expect("it is done"));
+        elsewhere.pushed_since.drain(..).for_each(|bytes| streams.push(self.id, bytes));
+        self.elsewhere = None;
     }
 
     /// Hashes what was pushed if nobody else could go along: waiting would win nothing.
     pub(in crate::object) async fn go_ahead_if_alone(&mut self) {
+        self.come_back().await;
         while self.pending_bytes() > 0 && self.streams.borrow().is_alone() {
             self.streams.borrow_mut().turn(self.id, 0);
             let_others_run().await;
@@ -89,6 +138,10 @@ impl BodyHash {
 
     /// Hashes at least the first `bytes` of the body.
     pub(in crate::object) async fn reach(&mut self, bytes: u64) {
+        if self.elsewhere.as_ref().is_some_and(|elsewhere| bytes <= elsewhere.from) {
+            return;
+        }
+        self.come_back().await;
         let left = self.pushed_bytes.checked_sub(bytes).expect("no more than was pushed");
         let left = usize::try_from(left).expect("what is pushed and not hashed is in memory");
         while self.pending_bytes() > left {
@@ -98,6 +151,7 @@ impl BodyHash {
     }
 
     pub(in crate::object) async fn finish(mut self) -> Sums {
+        self.come_back().await;
         if self.pending_bytes() > COMPANY_BYTES {
             let_others_run().await;
             self.reach(self.pushed_bytes).await;
@@ -136,7 +190,7 @@ async fn let_others_run() {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
+    use basalt_engine::sim::Simulation;
     use futures_util::future::join_all;
 
     use super::*;
@@ -161,6 +215,25 @@ mod tests {
         let mut all = Box::pin(join_all(bodies));
         let polls = (0..1000).find(|_| all.as_mut().now_or_never().is_some());
         assert!(polls.is_some_and(|polls| polls > 0), "they wait for each other, and end");
+    }
+
+    #[test]
+    fn a_body_goes_elsewhere_while_it_is_alone_and_has_the_same_hashes() {
+        let simulation = Simulation::new(1);
+        let runtime = simulation.group();
+        simulation.block_on(&runtime.clone(), async move {
+            let hashing = Hashing::default();
+            let body: Bytes = (0..700_000).map(|at| (at * 7 / 5) as u8).collect();
+            let mut hash = hashing.begin();
+            for (at, piece) in body.chunks(70_001).enumerate() {
+                let company = (at % 4 == 2).then(|| hashing.begin());
+                hash.push(body.slice_ref(piece));
+                hash.go_elsewhere_if_alone(&runtime).await;
+                assert_eq!(hash.elsewhere.is_some(), company.is_none());
+                hash.reach(70_001 * at as u64).await;
+            }
+            assert_eq!(hash.finish().await, Sums::of(&body));
+        });
     }
 
     #[test]

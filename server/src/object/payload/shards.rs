@@ -187,8 +187,10 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         });
         let (body_end, _room) = (window.body_end, window.room);
         self.in_flight.push_back(InFlight { asked, body_end, _room });
+        if body_end < self.layout.bytes {
+            hash.go_elsewhere_if_alone(self.store.runtime()).await;
+        }
         if self.in_flight.len() >= WINDOWS_IN_FLIGHT {
-            hash.go_ahead_if_alone().await;
             self.land_oldest(hash).await?;
         }
         Ok(())
