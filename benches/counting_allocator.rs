@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use mimalloc::MiMalloc;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
-static BYTES: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static IS_COUNTED: Cell<bool> = const { Cell::new(true) };
@@ -19,20 +18,9 @@ thread_local! {
 
 pub(crate) struct Counting;
 
-/// What was asked for so far, on all threads that count.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Count {
-    /// Growing what is there counts as one.
-    pub(crate) allocations: u64,
-    pub(crate) bytes: u64,
-}
-
-impl Count {
-    pub(crate) fn now() -> Self {
-        let (allocations, bytes) =
-            (ALLOCATIONS.load(Ordering::Relaxed), BYTES.load(Ordering::Relaxed));
-        Self { allocations, bytes }
-    }
+/// Those so far, on all threads that count. Growing what is there counts as one.
+pub(crate) fn allocations() -> u64 {
+    ALLOCATIONS.load(Ordering::Relaxed)
 }
 
 /// What this thread asks for is not counted from now on.
@@ -40,11 +28,10 @@ pub(crate) fn leave_out_this_thread() {
     IS_COUNTED.set(false);
 }
 
-fn count(bytes: usize) {
+fn count() {
     // A thread that ends may have given up its locals.
     if IS_COUNTED.try_with(Cell::get).unwrap_or(true) {
         ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
-        BYTES.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
@@ -52,19 +39,19 @@ fn count(bytes: usize) {
 // allocates nothing.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout.size());
+        count();
         // SAFETY: the caller's promise, passed on.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count(layout.size());
+        count();
         // SAFETY: the caller's promise, passed on.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        count(bytes);
+        count();
         // SAFETY: the caller's promise, passed on.
         unsafe { MiMalloc.realloc(start, layout, bytes) }
     }

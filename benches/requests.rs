@@ -1,6 +1,6 @@
-//! What the server allocates for a request: the whole server, in this process, on directories of the
-//! volume; a client that is not counted; and a count of what everything else asks of the allocator.
-//! `cargo bench -p basalt-benches --bench allocations`.
+//! What a request takes that does not scale by itself, on 2, 8 and 16 cores, however many processors there are:
+//! allocations, messages between cores, wake-ups. The whole server runs in this process, on sixteen directories of the
+//! volume; its client is not counted. `cargo bench -p basalt-benches --bench requests`.
 //!
 //! Sixteen connections, as in `cargo xtask bench`: what requests that run side by side share (writes of
 //! journals, turns of the cores) is shared as it is there.
@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods, reason = "the client of a measurement is no work of a core")]
 
 mod counting_allocator;
+mod threads;
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -22,9 +23,10 @@ use basalt_server::cli::{Cli, Command};
 use basalt_server::config::Settings;
 use basalt_server::environment::Environment;
 use basalt_server::start;
-use counting_allocator::{Count, Counting, leave_out_this_thread};
+use counting_allocator::{Counting, allocations, leave_out_this_thread};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
+use threads::{Spent, Threads};
 use time::OffsetDateTime;
 use time::macros::format_description;
 
@@ -33,18 +35,20 @@ static ALLOCATOR: Counting = Counting;
 
 const USER: (&str, &str) = ("basaltadmin", "basaltsecret");
 const CONNECTIONS: usize = 16;
-/// Of each connection.
-const NAMES: usize = 20;
-const REQUESTS: usize = 500;
-const BODY_BYTES: usize = 4 << 10;
+/// Bytes of an object, with the names and the requests of each connection.
+const SIZES: [(usize, usize, usize); 2] = [(4 << 10, 20, 300), (10 << 20, 2, 6)];
 /// What a PUT leaves to be done is done meanwhile.
 const REST: Duration = Duration::from_secs(2);
 
 fn main() -> ExitCode {
-    // The test harness's flags say nothing here; a number says how many drives.
-    let drives = std::env::args().filter_map(|word| word.parse().ok()).next();
-    let Some(drives) = drives else {
-        return each_in_a_process_of_its_own(&["4", "16"]);
+    // The test harness's flags say nothing here; a number says how many cores.
+    let cores = std::env::args().filter_map(|word| word.parse().ok()).next();
+    let Some(cores) = cores else {
+        say(
+            "| cores | request | allocations | messages | wake-ups | CPU, us | of that the busiest core |",
+        );
+        say("|---:|---|---:|---:|---:|---:|---:|");
+        return each_in_a_process_of_its_own(&["2", "8", "16"]);
     };
     let folder =
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder for the drives");
@@ -52,66 +56,84 @@ fn main() -> ExitCode {
     let path = folder.path().to_owned();
     thread::spawn(move || {
         leave_out_this_thread();
-        measure(address, drives);
+        measure(address, cores);
         // The drives go with everything that is in them: nothing has to be closed.
         drop(folder);
         std::process::exit(0);
     });
-    serve(address, &path, drives);
+    serve(address, &path, cores);
     ExitCode::FAILURE
 }
 
 /// A server runs once in a process.
-fn each_in_a_process_of_its_own(layouts: &[&str]) -> ExitCode {
+fn each_in_a_process_of_its_own(counts: &[&str]) -> ExitCode {
     let program: PathBuf = std::env::current_exe().expect("this program");
-    let run = |drives: &&str| {
-        let status = std::process::Command::new(&program).arg(drives).status();
+    let run = |cores: &&str| {
+        let status = std::process::Command::new(&program).arg(cores).status();
         status.expect("this program runs").success()
     };
-    if layouts.iter().all(run) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if counts.iter().all(run) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn serve(address: SocketAddr, folder: &Path, drives: usize) {
+fn serve(address: SocketAddr, folder: &Path, cores: u16) {
     let arguments = [
         "basalt".to_owned(),
         "--quiet".to_owned(),
         "server".to_owned(),
         "--address".to_owned(),
         address.to_string(),
-        format!("{}/d{{1...{drives}}}", folder.display()),
+        format!("{}/d{{1...16}}", folder.display()),
     ];
     let cli = Cli::read(arguments.map(OsString::from)).expect("a command line");
     let Command::Server(server) = &cli.command else { unreachable!("it says server") };
-    let variables = [("MINIO_ROOT_USER", USER.0), ("MINIO_ROOT_PASSWORD", USER.1)];
+    let variables = [
+        ("MINIO_ROOT_USER", USER.0),
+        ("MINIO_ROOT_PASSWORD", USER.1),
+        ("MINIO_PROMETHEUS_AUTH_TYPE", "public"),
+    ];
     let variables =
         variables.map(|(name, value)| (OsString::from(name), OsString::from(value))).into_iter();
     let environment = Environment::load(variables).expect("an environment");
     let settings = Settings::decide(server, &cli.global, &environment, folder).expect("settings");
     let config = start::prepare(settings).expect("blank directories");
-    start::serve(config).expect("it serves");
+    start::serve_on(config, cores).expect("it serves");
 }
 
-fn measure(address: SocketAddr, drives: usize) {
+fn say(line: &str) {
+    writeln!(std::io::stdout(), "{line}").expect("standard output is open");
+}
+
+fn measure(address: SocketAddr, cores: u16) {
     connect(address).ask(&request("PUT", "/bucket", b""));
-    let body = vec![b'x'; BODY_BYTES];
-    for (method, body) in [("PUT", &body[..]), ("GET", b""), ("HEAD", b"")] {
-        let mut clients: Vec<Client> =
-            (0..CONNECTIONS).map(|number| Client::new(address, number, method, body)).collect();
-        // The first time, connections take their buffers and names are new.
-        all_ask(&mut clients, NAMES);
-        thread::sleep(REST);
-        let before = Count::now();
-        all_ask(&mut clients, REQUESTS);
-        let after = Count::now();
-        let each =
-            |before: u64, after: u64| (after - before) as f64 / (CONNECTIONS * REQUESTS) as f64;
-        let line = format!(
-            "{drives:2} drives, {method:4} 4 KiB: {:6.1} allocations, {:8.0} bytes\n",
-            each(before.allocations, after.allocations),
-            each(before.bytes, after.bytes)
-        );
-        std::io::stdout().write_all(line.as_bytes()).expect("standard output is open");
+    for (bytes, names, requests) in SIZES {
+        let body = vec![b'x'; bytes];
+        for (method, body) in [("PUT", &body[..]), ("GET", b"")] {
+            let client = |number| Client::new(address, number, names, method, body);
+            let mut clients: Vec<Client> = (0..CONNECTIONS).map(client).collect();
+            // The first time, connections take their buffers and names are new.
+            all_ask(&mut clients, names);
+            thread::sleep(REST);
+            let before = (messages(address), Threads::now(), allocations());
+            all_ask(&mut clients, requests);
+            let each = |count: u64| count as f64 / (CONNECTIONS * requests) as f64;
+            let allocations = each(allocations() - before.2);
+            let Spent { wake_ups, micros, busiest_micros } = Threads::now().since(&before.1);
+            let messages = each(messages(address) - before.0);
+            let [wake_ups, micros, busiest] = [wake_ups, micros, busiest_micros].map(each);
+            say(&format!(
+                "| {cores} | {method} {} KiB | {allocations:.0} | {messages:.1} | {wake_ups:.1} | {micros:.0} | {busiest:.0} |",
+                bytes >> 10
+            ));
+        }
     }
+}
+
+fn messages(address: SocketAddr) -> u64 {
+    let mut connection = connect(address);
+    let page = connection.ask(b"GET /minio/v2/metrics/node HTTP/1.1\r\nhost: localhost\r\n\r\n");
+    let page = String::from_utf8_lossy(page);
+    let line = page.lines().find(|line| line.starts_with("basalt_core_messages_total"));
+    line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("messages are counted")
 }
 
 /// A connection, and what it asks by turns.
@@ -121,9 +143,9 @@ struct Client {
 }
 
 impl Client {
-    fn new(address: SocketAddr, number: usize, method: &str, body: &[u8]) -> Self {
+    fn new(address: SocketAddr, number: usize, names: usize, method: &str, body: &[u8]) -> Self {
         let path = |name| format!("/bucket/{number:02}-{name:08}");
-        let requests = (0..NAMES).map(|name| request(method, &path(name), body)).collect();
+        let requests = (0..names).map(|name| request(method, &path(name), body)).collect();
         Self { connection: connect(address), requests }
     }
 }
@@ -134,7 +156,9 @@ fn all_ask(clients: &mut [Client], times: usize) {
         for Client { connection, requests } in clients {
             scope.spawn(move || {
                 leave_out_this_thread();
-                requests.iter().cycle().take(times).for_each(|request| connection.ask(request));
+                for request in requests.iter().cycle().take(times) {
+                    connection.ask(request);
+                }
             });
         }
     });
@@ -158,12 +182,12 @@ fn connect(address: SocketAddr) -> Connection {
         }
     };
     stream.set_nodelay(true).expect("a TCP socket");
-    Connection { stream, answer: vec![0; 64 << 10] }
+    Connection { stream, answer: vec![0; 11 << 20] }
 }
 
 impl Connection {
     /// Sends a request and takes its answer, which has to be a good one.
-    fn ask(&mut self, request: &[u8]) {
+    fn ask(&mut self, request: &[u8]) -> &[u8] {
         self.stream.write_all(request).expect("the server takes it");
         let mut filled = 0;
         loop {
@@ -171,23 +195,23 @@ impl Connection {
             assert!(length > 0, "the server closed the connection");
             filled += length;
             let answer = &self.answer[..filled];
-            if answer_bytes(answer, request.starts_with(b"HEAD")).is_some_and(|all| all <= filled) {
+            if answer_bytes(answer).is_some_and(|all| all <= filled) {
                 assert!(answer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(answer));
-                return;
+                return &self.answer[..filled];
             }
         }
     }
 }
 
 /// Length of the answer that begins so, once its head is there.
-fn answer_bytes(bytes: &[u8], is_head: bool) -> Option<usize> {
+fn answer_bytes(bytes: &[u8]) -> Option<usize> {
     let head = bytes.windows(4).position(|four| four == b"\r\n\r\n")? + 4;
     let text = std::str::from_utf8(&bytes[..head]).expect("heads are text");
     let length = text.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;
         name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse::<usize>())
     });
-    let body = if is_head { 0 } else { length.map_or(0, |length| length.expect("a length")) };
+    let body = length.map_or(0, |length| length.expect("a length"));
     Some(head + body)
 }
 

@@ -1,6 +1,6 @@
 //! The production mailbox: hand-off between the cores of a node, and to other nodes. One message per
 //! owner carries the requests for all of its drives. What drives answer at once goes back in one message
-//! as well; the others' answers follow drive by drive, so that a slow drive delays nobody else's. Requests
+//! as well; the others' answers follow as they are ready, so that a slow drive delays nobody else's. Requests
 //! to drives that this core owns never leave it.
 //!
 //! Every queue is bounded: a request that finds its owner's queue full is answered as unavailable, an
@@ -21,10 +21,18 @@ use futures_util::{FutureExt, StreamExt};
 use crate::mailbox::{Answers, Mailbox, Replies};
 use crate::node::NodeIndex;
 
+thread_local! {
+    static MESSAGES: Cell<u64> = const { Cell::new(0) };
+}
+
+/// How many messages for or from drives this core got from other cores.
+pub fn messages_received() -> u64 {
+    MESSAGES.get()
+}
+
 /// What one core sends another.
 pub enum Envelope {
     Ask { from: CoreId, ticket: u32, set: SetIndex, requests: Vec<(DriveIndex, Request)> },
-    Answer { ticket: u32, drive: DriveIndex, reply: Reply },
     Answers { ticket: u32, replies: Vec<(DriveIndex, Reply)> },
 }
 
@@ -113,12 +121,10 @@ impl CoreMailbox {
 
     /// Takes what another core sent here.
     pub fn receive(&self, envelope: Envelope) {
+        MESSAGES.set(MESSAGES.get() + 1);
         match envelope {
             Envelope::Ask { from, ticket, set, requests } => {
                 self.answer(from, ticket, set, requests)
-            }
-            Envelope::Answer { ticket, drive, reply } => {
-                self.shared.tickets.borrow_mut().answer(ticket, drive, reply);
             }
             Envelope::Answers { ticket, replies } => {
                 let mut tickets = self.shared.tickets.borrow_mut();
@@ -141,16 +147,17 @@ impl CoreMailbox {
         // In a task of its own: should a drive panic, that ends, and not the core.
         self.shared.runtime.spawn(async move {
             let Shared { runtime, outbox, .. } = &*mailbox.shared;
-            let mut at_once = Vec::with_capacity(requests.len());
-            let mut later =
+            let count = requests.len();
+            let mut at_once = Vec::with_capacity(count);
+            let later =
                 mailbox.serve_all(set, requests, &mut |drive, reply| at_once.push((drive, reply)));
             if !at_once.is_empty() {
                 let answers = Envelope::Answers { ticket, replies: at_once };
                 outbox.post_or_wait(runtime, from, answers).await;
             }
-            while let Some((drive, reply)) = later.next().await {
-                let answer = Envelope::Answer { ticket, drive, reply };
-                outbox.post_or_wait(runtime, from, answer).await;
+            let mut later = later.ready_chunks(count);
+            while let Some(replies) = later.next().await {
+                outbox.post_or_wait(runtime, from, Envelope::Answers { ticket, replies }).await;
             }
         });
     }

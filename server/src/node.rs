@@ -386,6 +386,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
             Question::Counts => Known::Counts(Box::new(s3::Counts {
                 drive_requests: mailbox.asked(),
                 frames: frames_sent(),
+                core_messages: basalt_net::cores::messages_received(),
                 index_bytes: drives().iter().map(|drive| drive.index_memory_bytes()).sum(),
                 index_bytes_max: drives().len() as u64 * index_bytes_max,
                 ..server.counts()

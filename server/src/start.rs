@@ -86,7 +86,11 @@ pub fn seats(topology: &Topology, this: NodeIndex, drives: Vec<Drive>) -> Vec<Ve
 
 /// Serves until it is told to stop.
 pub fn serve(config: ServerConfig) -> Result<Ended, Refusal> {
-    let cores = Options::for_this_machine(0).cores;
+    serve_on(config, Options::for_this_machine(0).cores)
+}
+
+/// As [`serve`], with so many cores, which share the processors if there are fewer.
+pub fn serve_on(config: ServerConfig, cores: u16) -> Result<Ended, Refusal> {
     let here = config.sets.iter().flatten().filter(|seat| matches!(seat, Seat::Here(_)));
     let memory = memory::Budget::of(memory::given(&config.environment)?, cores, here.count())?;
     if memory.cores < cores {

@@ -30,14 +30,16 @@ use crate::buffer::Arena;
 const NOT_YET: libc::pid_t = 0;
 const ENDED: libc::pid_t = -1;
 
-/// The part of a core that other threads may touch. On a cache line of its own: the core writes
-/// `beats` at every poll of a task.
+/// On a cache line of its own: the core writes it at every poll of a task, while others ring.
 #[repr(align(128))]
+struct Beats(AtomicU64);
+
+/// The part of a core that other threads may touch.
 pub(super) struct Signal {
     bell: OwnedFd,
     rung: AtomicBool,
     /// Moves when a task of the core is polled.
-    beats: AtomicU64,
+    beats: Beats,
     /// The watchdog rang and the core has not answered yet.
     asked: AtomicBool,
     /// The thread of the core while its executor runs, [`NOT_YET`] before and [`ENDED`] after.
@@ -49,7 +51,7 @@ impl Signal {
         Ok(Self {
             bell: eventfd()?,
             rung: AtomicBool::new(false),
-            beats: AtomicU64::new(0),
+            beats: Beats(AtomicU64::new(0)),
             asked: AtomicBool::new(false),
             thread: AtomicI32::new(NOT_YET),
         })
@@ -74,12 +76,12 @@ impl Signal {
 
     /// One store: the core is the only writer.
     pub(super) fn beat(&self) {
-        let beats = self.beats.load(Ordering::Relaxed);
-        self.beats.store(beats.wrapping_add(1), Ordering::Relaxed);
+        let beats = self.beats.0.load(Ordering::Relaxed);
+        self.beats.0.store(beats.wrapping_add(1), Ordering::Relaxed);
     }
 
     pub(super) fn beats(&self) -> u64 {
-        self.beats.load(Ordering::Relaxed)
+        self.beats.0.load(Ordering::Relaxed)
     }
 
     /// Asks the core to answer; see [`Self::is_asked`].

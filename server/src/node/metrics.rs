@@ -297,6 +297,7 @@ impl Teller<'_> {
             ("minio_s3_traffic_sent_bytes", "Bytes sent.", counts.sent_bytes),
             ("basalt_drive_requests_total", "Requests to drives.", counts.drive_requests),
             ("basalt_node_frames_sent_total", "Frames to other nodes.", counts.frames),
+            ("basalt_core_messages_total", "Messages between cores.", counts.core_messages),
             (
                 "basalt_read_windows_total",
                 "Windows of payload that were read.",

@@ -58,6 +58,7 @@ pub struct Counts {
     /// Requests to drives, and frames to other nodes, whatever for.
     pub drive_requests: u64,
     pub frames: u64,
+    pub core_messages: u64,
     pub windows: crate::object::WindowCounts,
     /// Memory that the indexes of drives take, and what they may take.
     pub index_bytes: u64,
@@ -105,6 +106,7 @@ impl Counts {
         self.sent_bytes += other.sent_bytes;
         self.drive_requests += other.drive_requests;
         self.frames += other.frames;
+        self.core_messages += other.core_messages;
         self.windows += other.windows;
         self.index_bytes += other.index_bytes;
         self.index_bytes_max += other.index_bytes_max;

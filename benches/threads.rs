@@ -1,0 +1,48 @@
+//! What the threads of this process have taken, as the kernel tells. Those that came and went between two looks, as
+//! the clients of a measurement do, are not counted.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Of each thread: how often it slept, and for how many nanoseconds it ran.
+pub(crate) struct Threads(BTreeMap<PathBuf, [u64; 2]>);
+
+#[derive(Default)]
+pub(crate) struct Spent {
+    pub(crate) wake_ups: u64,
+    pub(crate) micros: u64,
+    /// Of the one thread that ran most.
+    pub(crate) busiest_micros: u64,
+}
+
+impl Threads {
+    pub(crate) fn now() -> Self {
+        let threads = fs::read_dir("/proc/self/task").expect("a process knows its threads");
+        Self(
+            threads
+                .flatten()
+                .filter_map(|thread| Some((thread.path(), taken(&thread.path())?)))
+                .collect(),
+        )
+    }
+
+    pub(crate) fn since(&self, earlier: &Self) -> Spent {
+        let mut spent = Spent::default();
+        for (thread, [slept, ran]) in &self.0 {
+            let Some([had_slept, had_run]) = earlier.0.get(thread) else { continue };
+            let micros = (ran - had_run) / 1000;
+            spent.wake_ups += slept - had_slept;
+            spent.micros += micros;
+            spent.busiest_micros = spent.busiest_micros.max(micros);
+        }
+        spent
+    }
+}
+
+fn taken(thread: &Path) -> Option<[u64; 2]> {
+    let read = |name| fs::read_to_string(thread.join(name)).ok();
+    let (status, scheduled) = (read("status")?, read("schedstat")?);
+    let slept = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+    Some([slept.trim().parse().ok()?, scheduled.split(' ').next()?.parse().ok()?])
+}
