@@ -56,7 +56,11 @@ pub fn crc64(bytes: &[u8]) -> u64 {
     crc_fast::checksum(CrcAlgorithm::Crc64Nvme, bytes)
 }
 
-/// [`crc64`] of one block.
+/// [`crc64`] of each block.
+pub fn block_crcs(blocks: &[u8]) -> impl Iterator<Item = u64> {
+    blocks.chunks(BLOCK_BYTES).map(block_crc)
+}
+
 fn block_crc(block: &[u8]) -> u64 {
     let block: &[u8; BLOCK_BYTES] = block.try_into().expect("a whole block");
     #[cfg(target_arch = "x86_64")]
@@ -129,10 +133,20 @@ pub fn verify_blocks(
     checksums: &[u64],
 ) -> Result<(), usize> {
     assert_eq!(data.len(), checksums.len() * BLOCK_BYTES, "one checksum for each block");
+    verify_crcs(payload, shard, first_block, block_crcs(data), checksums)
+}
+
+/// As [`verify_blocks`], of blocks whose plain CRCs are known.
+pub fn verify_crcs(
+    payload: PayloadId,
+    shard: usize,
+    first_block: u64,
+    mut crcs: impl Iterator<Item = u64>,
+    checksums: &[u64],
+) -> Result<(), usize> {
     let place = Place::new(payload, shard);
-    let blocks = data.chunks_exact(BLOCK_BYTES).zip(first_block..).zip(checksums);
-    for (at, ((block, index), &checksum)) in blocks.enumerate() {
-        if place.checksum(block, index) != checksum {
+    for (at, (checksum, index)) in checksums.iter().zip(first_block..).enumerate() {
+        if crcs.next() != Some(checksum ^ place.mix(index)) {
             return Err(at);
         }
     }

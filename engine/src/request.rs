@@ -367,6 +367,9 @@ pub struct RunRead {
     pub data_start_blocks: u64,
     /// One for each data block.
     pub checksums: Box<[u64]>,
+    /// The plain CRC of each data block as it stands in the buffer, where that was computed when it came from another
+    /// node. Never sent.
+    pub crcs: Option<Box<[u64]>>,
 }
 
 #[derive(Debug, Default)]

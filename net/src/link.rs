@@ -6,8 +6,8 @@
 //! the connection; a side that has nothing to say says so every [`ALIVE_INTERVAL`]. What was said while
 //! this core itself did not run still waits to be read, so that time is nobody's silence.
 //!
-//! Payload is sent from, and received into, the buffers of drives, and checked once: that of asks here, against the
-//! checksums which its blocks got when they were made; that of answers by whoever reads it.
+//! Payload is sent from, and received into, the buffers of drives, and each side looks at it once at most. The checksum
+//! of a frame is put together from the CRCs of its blocks: a writer has made those already, and a reader is given them.
 //!
 //! The queue is bounded by what the other side was granted: requests by the credit of the handshake,
 //! answers by the requests.
@@ -21,7 +21,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use basalt_engine::buffer::Buffer;
-use basalt_engine::checksum::{Crc64, RunChecksums, crc64};
+use basalt_engine::checksum::{Crc64, RunChecksums, block_crcs, crc64};
 use basalt_engine::request::{ListEntry, Reply};
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex};
@@ -32,7 +32,7 @@ use futures_util::task::AtomicWaker;
 use crate::wire::Malformed;
 use crate::wire::frame::{HEADER_BYTES, Header, Kind};
 use crate::wire::message::{
-    self, ArrivedAnswers, ArrivedAsk, Asked, Body, Call, CallAnswer, Packed, VERSION_OF_ONE_CHECK,
+    self, ArrivedAnswers, ArrivedAsk, Asked, Body, Call, CallAnswer, Packed,
 };
 
 /// Without a word from the other side for so long, it counts as gone.
@@ -336,12 +336,12 @@ fn listed_length(entry: &ListEntry) -> usize {
 /// Adds the parts of a frame and says how long it is.
 fn push_frame(parts: &mut Vec<Bytes>, kind: Kind, version: u8, packed: Packed) -> usize {
     let mut crc = Crc64::default();
-    match kind {
-        Kind::Ask => packed.payload.iter().for_each(|run| add_run(&mut crc, run)),
-        _ if is_checked(kind, version) => {
-            packed.payload.iter().for_each(|part| crc.add_blocks(part))
-        }
-        _ => {}
+    for part in &packed.payload {
+        // What was read may have rotted, which is no fault of the connection.
+        let sealed = if kind == Kind::Ask { sealed_run(part) } else { None };
+        let unknown = if sealed.is_some() { &part[..BLOCK_BYTES] } else { part };
+        let known = sealed.iter().flat_map(|run| run.crcs(0..run.blocks()));
+        block_crcs(unknown).chain(known).for_each(|block| crc.add_block(block));
     }
     let payload_bytes = packed.payload.iter().map(Bytes::len).sum();
     let header = Header::of(kind, version, &packed.body, payload_bytes, crc.finish());
@@ -354,22 +354,10 @@ fn push_frame(parts: &mut Vec<Bytes>, kind: Kind, version: u8, packed: Packed) -
     length
 }
 
-/// Whether the header has a checksum of the payload.
-fn is_checked(kind: Kind, version: u8) -> bool {
-    kind == Kind::Ask || version < VERSION_OF_ONE_CHECK
-}
-
-/// Adds a run to be written. Where it is sealed its data blocks need no second look.
-fn add_run(crc: &mut Crc64, run: &[u8]) {
-    let (head, data) = run.split_at(BLOCK_BYTES);
-    crc.add_blocks(head);
-    let blocks = (data.len() / BLOCK_BYTES) as u64;
-    match RunChecksums::parse(head) {
-        Ok(known) if known.blocks() == blocks => {
-            known.crcs(0..blocks).for_each(|block| crc.add_block(block))
-        }
-        _ => crc.add_blocks(data),
-    }
+/// The first block of `run`, if it has the checksums of all others.
+fn sealed_run(run: &[u8]) -> Option<RunChecksums<'_>> {
+    let checksums = RunChecksums::parse(&run[..BLOCK_BYTES]).ok()?;
+    (BlockCount(1 + checksums.blocks()).bytes() == run.len() as u64).then_some(checksums)
 }
 
 /// Bytes that came and were not looked at yet.
@@ -409,11 +397,19 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
             Kind::Alive => return Ok(None),
             Kind::Ask => {
                 let arrived = ArrivedAsk::check(body, payload_bytes)?;
-                Frame::Ask(arrived.open(self.payload(arrived.segments(), &header).await?)?)
+                let (buffers, _) = self.payload(arrived.segments(), &header).await?;
+                Frame::Ask(arrived.open(buffers)?)
             }
             Kind::Answers => {
                 let arrived = ArrivedAnswers::check(body, payload_bytes)?;
-                Frame::Answers(arrived.open(self.payload(arrived.segments(), &header).await?)?)
+                let (buffers, crcs) = self.payload(arrived.segments(), &header).await?;
+                let (mut answers, mut crcs) = (arrived.open(buffers)?, crcs.into_iter());
+                for (_, _, reply) in &mut answers {
+                    if let Reply::Run(run) = reply {
+                        run.crcs = crcs.next();
+                    }
+                }
+                Frame::Answers(answers)
             }
             Kind::Call => {
                 let (number, call) = message::open_call(body)?;
@@ -426,24 +422,24 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         }))
     }
 
-    /// Receives payload into buffers that a drive can write.
+    /// Receives payload into buffers that a drive can write. The CRCs of their blocks come along.
     async fn payload(
         &mut self,
         segments: &[BlockCount],
         header: &Header,
-    ) -> Result<Vec<Buffer>, End> {
+    ) -> Result<(Vec<Buffer>, Vec<Box<[u64]>>), End> {
         let mut buffers = Vec::with_capacity(segments.len());
-        let mut crc = Crc64::default();
+        let mut crcs: Vec<Box<[u64]>> = Vec::with_capacity(segments.len());
         for length in segments {
             let mut buffer = Buffer::unwritten(*length);
             self.fill(&mut buffer).await?;
-            if is_checked(header.kind, header.version) {
-                crc.add_blocks(&buffer);
-            }
+            crcs.push(block_crcs(&buffer).collect());
             buffers.push(buffer);
         }
+        let mut crc = Crc64::default();
+        crcs.iter().flatten().for_each(|block| crc.add_block(*block));
         match crc.finish() == header.payload_crc {
-            true => Ok(buffers),
+            true => Ok((buffers, crcs)),
             false => Err(Malformed("the checksum of a frame's payload").into()),
         }
     }

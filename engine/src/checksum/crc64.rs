@@ -29,13 +29,6 @@ impl Crc64 {
         self.0 = images.fold(crc, |sum, image| sum ^ image);
     }
 
-    /// Adds whole blocks.
-    pub fn add_blocks(&mut self, blocks: &[u8]) {
-        blocks
-            .chunks(crate::units::BLOCK_BYTES)
-            .for_each(|block| self.add_block(super::block_crc(block)));
-    }
-
     pub fn finish(&self) -> u64 {
         self.0
     }

@@ -236,7 +236,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let (buffer, result) = self.storage.read(place.start, Buffer::unwritten(length)).await;
         result?;
         let checksums = place.checksums(&buffer[..BLOCK_BYTES], from, blocks)?;
-        Ok(Reply::Run(RunRead { buffer, data_start_blocks: 1 + from, checksums }))
+        Ok(Reply::Run(RunRead { buffer, data_start_blocks: 1 + from, checksums, crcs: None }))
     }
 
     /// The checksum block and the blocks asked for, at the same time.
@@ -248,7 +248,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         head_result?;
         result?;
         let checksums = place.checksums(&head, from, blocks)?;
-        Ok(Reply::Run(RunRead { buffer, data_start_blocks: 0, checksums }))
+        Ok(Reply::Run(RunRead { buffer, data_start_blocks: 0, checksums, crcs: None }))
     }
 
     pub(super) fn pin(self: &Rc<Self>, state: &mut State, at: BlockIndex) -> Pin<R, S> {

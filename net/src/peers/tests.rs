@@ -203,7 +203,7 @@ fn answer(request: Request) -> Reply {
             let mut buffer = Buffer::zeroed(BlockCount(blocks));
             buffer.fill(payload.0 as u8);
             let checksums = vec![payload.0 as u64; blocks as usize].into();
-            Reply::Run(RunRead { buffer, data_start_blocks: 0, checksums })
+            Reply::Run(RunRead { buffer, data_start_blocks: 0, checksums, crcs: None })
         }
         other => panic!("nobody asks {other:?}"),
     }
@@ -300,6 +300,10 @@ impl World {
                 Reply::Failed(Error::Unavailable { .. }) => continue,
                 Reply::Holds(held) => assert_eq!((drive.0, held.len()), (0, 3)),
                 Reply::Run(run) => {
+                    assert_eq!(
+                        run.crcs,
+                        Some(basalt_engine::checksum::block_crcs(&run.buffer).collect())
+                    );
                     let blocks = if drive.0 == 1 { 7 } else { 1 };
                     assert_eq!(run.checksums.len(), blocks);
                     assert!(run.buffer.iter().all(|byte| *byte == number));

@@ -87,7 +87,12 @@ fn the_body_of_each_kind_of_message() {
         line("ask", kind(&request), pack_ask(VERSION, 7, SetIndex(2), vec![(drive, request)]))
     });
     let buffer = Buffer::zeroed(BlockCount(2));
-    let run = Reply::Run(RunRead { buffer, data_start_blocks: 0, checksums: Box::new([8, 9]) });
+    let run = Reply::Run(RunRead {
+        buffer,
+        data_start_blocks: 0,
+        checksums: Box::new([8, 9]),
+        crcs: None,
+    });
     let replies = replies().into_iter().chain(errors_in_words().map(Reply::Failed)).chain([run]);
     let answers =
         replies.map(|reply| line("answer", kind(&reply), pack_answers(vec![(7, drive, reply)])));

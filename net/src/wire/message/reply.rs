@@ -241,7 +241,7 @@ impl ArchivedReply {
                     return Err(Malformed("a run without a checksum for each block"));
                 }
                 let checksums = checksums.iter().map(|checksum| checksum.to_native()).collect();
-                To::Run(engine::RunRead { buffer, data_start_blocks: 0, checksums })
+                To::Run(engine::RunRead { buffer, data_start_blocks: 0, checksums, crcs: None })
             }
             Self::Small(shard) => To::Small(shard.open(body)?),
             Self::Holds(held) => To::Holds(held.iter().copied().collect()),

@@ -282,7 +282,8 @@ fn payload_goes_to_the_request_and_the_reply_that_it_belongs_to() {
     // A drive reads more than was asked for; the data alone travels.
     let mut read = buffer(1, 4);
     read[2 * 4096..].fill(2);
-    let run = RunRead { buffer: read, data_start_blocks: 2, checksums: Box::new([8, 9]) };
+    let run =
+        RunRead { buffer: read, data_start_blocks: 2, checksums: Box::new([8, 9]), crcs: None };
     let arrived = through_answers(vec![(1, DriveIndex(0), Reply::Run(run))]);
     let Reply::Run(run) = &arrived[0].2 else { panic!("another reply") };
     assert_eq!((run.data_start_blocks, &*run.checksums), (0, &[8, 9][..]));

@@ -34,6 +34,7 @@ fn bodies() -> Vec<Vec<u8>> {
         buffer: Buffer::zeroed(BlockCount(2)),
         data_start_blocks: 0,
         checksums: vec![1, 2].into(),
+        crcs: None,
     };
     let answers = vec![
         (1, DriveIndex(0), Reply::Run(run)),

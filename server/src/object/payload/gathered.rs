@@ -153,7 +153,7 @@ mod tests {
             for (_, stripe) in damage.iter().filter(|(damaged, _)| *damaged == shard) {
                 buffer[BLOCK_BYTES + (stripe + 1) * unit - 1] ^= 1;
             }
-            let reply = Reply::Run(RunRead { buffer, data_start_blocks: 1, checksums });
+            let reply = Reply::Run(RunRead { buffer, data_start_blocks: 1, checksums, crcs: None });
             gathered.add(shard, window.take(&layout, shard, reply).expect("it has its length"));
         }
         let (mut pieces, mut hindrances) = (0, Vec::new());

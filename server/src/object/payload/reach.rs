@@ -19,6 +19,8 @@ use crate::object::store::Store;
 const DEADLINE: Duration = Duration::from_secs(5);
 /// How long a writer waits for shards to be rebuilt.
 const MAKING_UP_MAX: Duration = Duration::from_secs(10);
+const MAKING_UP_ATTEMPTS: u32 = 5;
+const MAKING_UP_PAUSE: Duration = Duration::from_millis(200);
 
 /// How drives are asked for payloads.
 struct Question<M> {
@@ -59,7 +61,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.runtime().spawn(async move {
             let drives = store.digests(set, &key).await.into_keys().collect();
             let payloads: Vec<Layout> = record.payloads().collect();
-            store.complete_shards(set, &key, &record, &payloads, &drives).await;
+            // Whoever else is writing the same shard, late or to settle it, may spoil an attempt.
+            for _ in 0..MAKING_UP_ATTEMPTS {
+                let completed = store.complete_shards(set, &key, &record, &payloads, &drives).await;
+                if completed.drives == drives.len() || !completed.is_readable || completed.is_full {
+                    break;
+                }
+                store.runtime().sleep(MAKING_UP_PAUSE).await;
+            }
             drop(rebuilding);
         });
         select(rebuilt, pin!(self.runtime().sleep(MAKING_UP_MAX))).await;

@@ -5,6 +5,7 @@
 //! wrong, or whose drive lags ([`basalt_net::lag`]), is rebuilt from k others; a wrong one is also reported to its drive,
 //! so that repair rebuilds it.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use basalt_engine::record::Layout;
@@ -27,6 +28,8 @@ use crate::object::store::Store;
 /// Object bytes that a window aims at where memory is scarce. Elsewhere it is a run: one read of each drive, with the
 /// checksums.
 const NARROW_BYTES: u64 = 4 << 20;
+/// So much is verified before anything is given out: until then a failure can be answered with a status.
+const FIRST_BYTES: usize = 1 << 20;
 /// Each wait for a drive that is late is so many times as long as the one before.
 const LONGER: u32 = 4;
 /// After this long a window fails.
@@ -61,6 +64,8 @@ pub(in crate::object) struct PayloadReader<M: Mailbox, R: Runtime> {
     /// The window that is given out, and the one after it.
     current: Option<Box<Reading>>,
     following: Option<Box<Reading>>,
+    /// Pieces of the current one that were verified ahead.
+    ready: VecDeque<Bytes>,
     turn: Turn,
     /// Shards that turned out missing or wrong: asked for last.
     avoid: ShardSet,
@@ -121,6 +126,7 @@ impl<M: Mailbox, R: Runtime> PayloadReader<M, R> {
             ahead: span,
             current: None,
             following: None,
+            ready: VecDeque::new(),
             turn,
             avoid,
             reported,
@@ -133,6 +139,9 @@ impl<M: Mailbox, R: Runtime> PayloadReader<M, R> {
 
     /// The next bytes; `None` at the end.
     pub(in crate::object) async fn next(&mut self) -> Result<Option<Bytes>> {
+        if let Some(bytes) = self.ready.pop_front() {
+            return Ok(Some(bytes));
+        }
         loop {
             let mut reading = match self.current.take() {
                 Some(reading) => reading,
@@ -142,6 +151,14 @@ impl<M: Mailbox, R: Runtime> PayloadReader<M, R> {
                 },
             };
             if let Some(bytes) = self.next_of(&mut reading).await? {
+                let mut verified = bytes.len();
+                while !self.turn.has_begun
+                    && verified < FIRST_BYTES
+                    && let Some(more) = self.next_of(&mut reading).await?
+                {
+                    verified += more.len();
+                    self.ready.push_back(more);
+                }
                 self.current = Some(reading);
                 self.turn.has_begun = true;
                 return Ok(Some(bytes));

@@ -14,7 +14,7 @@ use basalt_engine::buffer::SharedBuffer;
 use basalt_engine::checksum;
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request, SmallShard};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -123,7 +123,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         let opened = self.gather(&mut asked).await;
         self.require(opened)?;
         // Nothing can be written to a drive that has not made room.
-        self.leave_behind(asked).await;
+        self.leave_behind(asked.sent, asked).await;
         self.require(self.alive)
     }
 
@@ -236,14 +236,13 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
 
     async fn end_oldest_behind(&mut self) {
         if let Some(InFlight { asked, .. }) = self.behind.pop_front() {
-            self.leave_behind(asked).await;
+            self.leave_behind(self.store.runtime().now(), asked).await;
         }
     }
 
     /// Goes on without the drives that have not answered, once the others are enough. Their whole shards will have to be
-    /// rebuilt, so those against which nothing is known are given a while longer.
-    async fn leave_behind(&mut self, mut asked: Asked) {
-        let start = self.store.runtime().now();
+    /// rebuilt, so those against which nothing is known are given a while from `start` on.
+    async fn leave_behind(&mut self, start: Moment, mut asked: Asked) {
         while !asked.open.is_empty() {
             let all_rest = (asked.open & self.alive).is_subset(self.store.resting(self.set));
             let least = if all_rest { Duration::ZERO } else { BEFORE_LEAVING };

@@ -39,6 +39,8 @@ pub(super) struct Unverified {
     bytes: Bytes,
     /// One for each block; `None` for a shard that rides in journals, which was verified whole.
     checksums: Option<Box<[u64]>>,
+    /// What the blocks came to when they arrived from another node.
+    crcs: Option<Box<[u64]>>,
 }
 
 impl Unverified {
@@ -49,7 +51,14 @@ impl Unverified {
             let checksums = &checksums[start / BLOCK_BYTES..end.div_ceil(BLOCK_BYTES)];
             let blocks = &self.bytes[start..end.next_multiple_of(BLOCK_BYTES)];
             let (shard, first) = (checksum_shard(layout, shard), span.start / BLOCK_BYTES as u64);
-            checksum::verify_blocks(layout.payload, shard, first, blocks, checksums).ok()?;
+            let verdict = match &self.crcs {
+                Some(crcs) => {
+                    let crcs = crcs.iter().skip(start / BLOCK_BYTES).copied();
+                    checksum::verify_crcs(layout.payload, shard, first, crcs, checksums)
+                }
+                None => checksum::verify_blocks(layout.payload, shard, first, blocks, checksums),
+            };
+            verdict.ok()?;
         }
         Some(self.bytes.slice(start..end))
     }
@@ -176,7 +185,12 @@ impl Window {
                     && checksum::small_shard(layout.payload, number, &small.bytes)
                         == small.checksum;
                 is_right
-                    .then_some(Unverified { start, bytes: small.bytes, checksums: None })
+                    .then_some(Unverified {
+                        start,
+                        bytes: small.bytes,
+                        checksums: None,
+                        crcs: None,
+                    })
                     .ok_or(Fault::Wrong)
             }
             Reply::Run(read) => {
@@ -187,7 +201,7 @@ impl Window {
                     return Err(Fault::Wrong);
                 }
                 let bytes = Bytes::from_owner(read.buffer).slice(from..);
-                Ok(Unverified { start, bytes, checksums: Some(read.checksums) })
+                Ok(Unverified { start, bytes, checksums: Some(read.checksums), crcs: read.crcs })
             }
             Reply::Failed(basalt_engine::Error::Io { .. })
             | Reply::Failed(basalt_engine::Error::Corrupt { .. }) => Err(Fault::Wrong),
