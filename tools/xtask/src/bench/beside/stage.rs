@@ -75,6 +75,8 @@ impl Stage {
         let mut servers = Vec::new();
         for launch in &mut launches {
             launch.environment.extend(ENVIRONMENT.map(|(name, value)| (name, value.to_owned())));
+            // In a container MinIO has to be told which of the nodes on loopback it is.
+            launch.environment.push(("_MINIO_SERVER_LOCAL", launch.address.to_string()));
             servers.push(launch.start()?);
         }
         for server in &mut servers {
