@@ -19,6 +19,7 @@ use futures_util::future::{Either, select};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
+use smallvec::SmallVec;
 
 use basalt_net::link::Stream;
 
@@ -32,6 +33,9 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 const INCOMING_BYTES: usize = 2 * (16 << 10) + 1024;
 /// Encrypted and not yet sent.
 const OUTGOING_BYTES_MAX: usize = 256 << 10;
+/// What rustls is given to copy at once. It copies blocks of ours to five bytes past a page's start, and for more than this
+/// glibc takes `rep movsb`, which Zen 3 does several times as slowly at such a distance.
+const COPIED_BYTES: usize = 2 << 10;
 /// What every TLS connection begins with: a handshake record.
 const FIRST_BYTE: u8 = 0x16;
 
@@ -323,13 +327,15 @@ impl Write for SecureStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        let pieces = slices.iter().flat_map(|slice| slice.chunks(COPIED_BYTES)).map(IoSlice::new);
+        let pieces: SmallVec<[_; 8]> = pieces.take(OUTGOING_BYTES_MAX / COPIED_BYTES).collect();
         loop {
-            let taken = self.tls.writer().write_vectored(slices)?;
+            let taken = self.tls.writer().write_vectored(&pieces)?;
             let sent = self.poll_send(context);
             if let Poll::Ready(Err(error)) = sent {
                 return Poll::Ready(Err(error));
             }
-            if taken > 0 || slices.iter().all(|slice| slice.is_empty()) {
+            if taken > 0 || pieces.is_empty() {
                 return Poll::Ready(Ok(taken));
             }
             // There was no room: as much was encrypted as may wait.
