@@ -1,14 +1,17 @@
-//! The command line: `basalt server`, `basalt inspect` and `basalt replace`.
+//! The command line: `basalt server`, the commands for drives, and those that tell of the program.
 //!
 //! Flags and their meaning are MinIO's where both have them. What is only accepted, so that an old
 //! command line works, says so when the server starts; what would silently mean something else is
 //! refused.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap_complete::Shell;
 
+use crate::doubt::Matter;
 use crate::environment::VARIABLES;
+use crate::node::drives::DATA_FILE;
 
 /// Where the help text is broken, so that it reads the same everywhere.
 const HELP_COLUMNS: usize = 100;
@@ -18,7 +21,7 @@ const HELP_COLUMNS: usize = 100;
     name = "basalt",
     version,
     about = "An S3-compatible, erasure-coded object store",
-    disable_help_subcommand = true,
+    args_override_self = true,
     max_term_width = HELP_COLUMNS
 )]
 pub struct Cli {
@@ -55,6 +58,27 @@ pub enum Command {
     /// Say that drives are gone for good, so that new ones are filled in their places
     #[command(after_help = REPLACE_NOTES)]
     Replace(Replace),
+    /// Refuse environment files that systemd would misread
+    CheckDefaults {
+        /// As /etc/default/basalt; those that are missing are passed over
+        #[arg(value_name = "FILE", required = true)]
+        files: Vec<PathBuf>,
+    },
+    /// Print a script by which a shell completes commands and flags
+    Completion { shell: Shell },
+    /// Write the documents that are made from the program
+    #[command(subcommand, hide = true)]
+    Manual(Manual),
+    /// Print the version
+    Version,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum Manual {
+    /// Print the reference of flags, variables and settings, in Markdown
+    Settings,
+    /// Write man pages into a directory
+    Pages { directory: PathBuf },
 }
 
 #[derive(Args, Clone, Default, Debug)]
@@ -77,6 +101,9 @@ pub struct Server {
     /// trial
     #[arg(long)]
     pub allow_buffered: bool,
+    /// Go on with what a start has refused as a likely mistake; the refusal names the word
+    #[arg(long, value_name = "WORD", value_delimiter = ',')]
+    pub confirm: Vec<Matter>,
     /// Flags of [`WITHOUT_EFFECT`] that were given.
     #[arg(skip)]
     pub without_effect: Vec<&'static str>,
@@ -136,6 +163,9 @@ impl Cli {
         T: Into<std::ffi::OsString> + Clone,
     {
         let matches = command().try_get_matches_from(arguments)?;
+        if let Some(question) = question_among_drives(&matches) {
+            return Err(command().try_get_matches_from(question).expect_err("clap answers it"));
+        }
         let mut cli = Self::from_arg_matches(&matches)?;
         if let (Command::Server(server), Some(matches)) =
             (&mut cli.command, matches.subcommand_matches("server"))
@@ -146,7 +176,19 @@ impl Cli {
     }
 }
 
-fn command() -> clap::Command {
+/// The command line that is meant by `basalt server help` and the like. A drive of that name stays one.
+fn question_among_drives(matches: &ArgMatches) -> Option<Vec<&str>> {
+    let (name, matches) = matches.subcommand()?;
+    let words = ["drives", "drive"].iter().find_map(|id| matches.try_get_raw(id).ok()?)?;
+    let is_drive = |word: &str| Path::new(word).join(DATA_FILE).exists();
+    words.filter_map(|word| word.to_str()).find_map(|word| match word {
+        "help" if !is_drive(word) => Some(vec!["basalt", name, "--help"]),
+        "version" if !is_drive(word) => Some(vec!["basalt", "--version"]),
+        _ => None,
+    })
+}
+
+pub(crate) fn command() -> clap::Command {
     let hidden = |name: &'static str| clap::Arg::new(name).long(name).hide(true);
     Cli::command().mut_subcommand("server", |server| {
         server

@@ -2,16 +2,19 @@
 //! interpret. [`Settings`] knows no drive yet; [`ServerConfig`] is what a node runs with.
 
 mod addresses;
+mod arguments;
+mod certificates;
 pub(crate) mod scrub;
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use crate::cli::{Global, Server};
 use crate::cluster::Cluster;
 use crate::credentials::sealing::Sealing;
 use crate::credentials::{self, Credentials};
+use crate::doubt::{self, Doubt, Matter};
 use crate::environment::Environment;
 use crate::identity::WrappingKeys;
 use crate::memory;
@@ -22,7 +25,6 @@ use crate::refusal::Refusal;
 use crate::s3::{Domains, PublicUrl};
 use crate::settings::Adjustable;
 use crate::tls::{Authorities, Certificates};
-use crate::topology::node_address::Scheme;
 use crate::topology::this_node::Surroundings;
 use crate::topology::{self, Place, Topology, capacity};
 use crate::users::{self, User};
@@ -58,6 +60,8 @@ pub struct Settings {
     pub output: Output,
     /// What the operator should know, and can serve with.
     pub warnings: Vec<String>,
+    pub doubts: Vec<Doubt>,
+    pub confirmed: Vec<Matter>,
 }
 
 /// What is printed, and how.
@@ -132,7 +136,8 @@ impl Settings {
         working_directory: &Path,
     ) -> Result<Self, Refusal> {
         let mut warnings = Vec::new();
-        let arguments = arguments(server, environment, &mut warnings);
+        let arguments = arguments::decide(server, environment, working_directory, &mut warnings);
+        let confirmed = doubt::confirmed(&server.confirm, environment)?;
         let set_drives = topology::wanted_set_drives(environment.get("ERASURE_SET_DRIVE_COUNT"))?;
         let Addresses { listen, console, peers } = Addresses::decide(server, environment)?;
         let topology = Topology::parse(&arguments, set_drives, working_directory, listen.port())?;
@@ -143,8 +148,14 @@ impl Settings {
             warnings.push("this release has no console; --console-address has no effect".into());
         }
         let (certificates, authorities) =
-            certificates(global.certs_dir.as_deref(), environment.home())?;
-        check_scheme(&topology, certificates.as_ref())?;
+            certificates::find(global.certs_dir.as_deref(), environment.home())?;
+        certificates::check_scheme(&topology, certificates.as_ref())?;
+        // Where drives are URLs, those have said which it is to be.
+        if let (Some(directory), None, []) = (&global.certs_dir, &certificates, &topology.nodes[..])
+            && !confirmed.contains(&Matter::PlainHttp)
+        {
+            certificates::check_http_is_meant(directory, &mut warnings)?;
+        }
         if peers.is_some() && topology.nodes.len() < 2 {
             warnings.push("there are no other nodes; --peer-address has no effect".into());
         }
@@ -158,6 +169,8 @@ impl Settings {
         memory::given(environment)?;
         warn_without_effect(server, environment, &mut warnings);
         Ok(Self {
+            doubts: arguments::doubts(&arguments, &topology).chain(environment.doubts()).collect(),
+            confirmed,
             topology,
             adjustable,
             environment: environment.clone(),
@@ -179,25 +192,6 @@ impl Settings {
             warnings,
         })
     }
-}
-
-/// The drives: from the environment where it names any, otherwise from the command line.
-fn arguments(
-    server: &Server,
-    environment: &Environment,
-    warnings: &mut Vec<String>,
-) -> Vec<String> {
-    let Some(variable) = environment.first_of(&["ARGS", "VOLUMES", "ENDPOINTS"]) else {
-        return server.drives.clone();
-    };
-    let words: Vec<String> = variable.value.split_whitespace().map(str::to_owned).collect();
-    if !server.drives.is_empty() && server.drives != words {
-        warnings.push(format!(
-            "{} is set and wins over the directories on the command line",
-            variable.name
-        ));
-    }
-    words
 }
 
 fn warn_of_parity(topology: &Topology, parity: &[ClassParity], warnings: &mut Vec<String>) {
@@ -231,25 +225,6 @@ fn crowded_node(topology: &Topology, parity: &[ClassParity]) -> Option<String> {
     })
 }
 
-/// Clients and nodes speak to a node in the same way, so URLs and certificates say the same.
-fn check_scheme(topology: &Topology, certificates: Option<&Certificates>) -> Result<(), Refusal> {
-    let Some(node) = topology.nodes.first() else { return Ok(()) };
-    match (node.scheme, certificates) {
-        (Scheme::Http, None) | (Scheme::Https, Some(_)) => Ok(()),
-        (Scheme::Https, None) => Err(Refusal::usage(
-            "https is in the URLs, and this node cannot serve it",
-            "there is no certificate on this machine",
-            "put public.crt and private.key into a directory and name it with --certs-dir, or write \
-             http",
-        )),
-        (Scheme::Http, Some(_)) => Err(Refusal::usage(
-            "http is in the URLs, and this node serves https",
-            "there is a certificate on this machine",
-            "write https in every URL, or name a directory without certificates with --certs-dir",
-        )),
-    }
-}
-
 fn no_credentials() -> Refusal {
     Refusal::usage(
         "several nodes need to be given the root user",
@@ -271,34 +246,6 @@ fn other_users(
             "give the user another name in the file of users",
         )),
     }
-}
-
-/// Those of the directory that is named, or else of MinIO's default one, if there are any.
-fn certificates(
-    given: Option<&Path>,
-    home: Option<&PathBuf>,
-) -> Result<(Option<Certificates>, Authorities), Refusal> {
-    let default = || home.map(|home| home.join(".minio/certs"));
-    if let Some(directory) = given.filter(|directory| !directory.is_dir()) {
-        return Err(Refusal::usage(
-            format!("there are no certificates in {}", directory.display()),
-            "it is not a directory",
-            "name the directory that holds public.crt and private.key, or leave --certs-dir out",
-        ));
-    }
-    let directory = given.map(Path::to_path_buf).or_else(default);
-    let authorities = directory.as_deref().map_or_else(Authorities::default, Authorities::of);
-    let Some(found) = directory.as_deref().and_then(Certificates::find) else {
-        return Ok((None, authorities));
-    };
-    // Whoever put certificates there expects TLS: HTTP in its place would send data in the open.
-    found.load().map(|_| (Some(found), authorities)).map_err(|error| {
-        Refusal::usage(
-            format!("{} cannot be used", error.file.display()),
-            error.cause,
-            format!("{}; or name a directory without them with --certs-dir", error.remedy),
-        )
-    })
 }
 
 /// What is on or off.

@@ -13,7 +13,8 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::environment::{Environment, Variable};
+use crate::encoding;
+use crate::environment::{self, Environment, Variable};
 use crate::node::drives::device;
 use crate::refusal::Refusal;
 
@@ -25,8 +26,8 @@ const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 /// 40 and 160 bits of chance.
 const GENERATED_USER_CHARACTERS: usize = 8;
 const GENERATED_SECRET_CHARACTERS: usize = 32;
-const USER_LINE: &str = "BASALT_ROOT_USER=";
-const SECRET_LINE: &str = "BASALT_ROOT_PASSWORD=";
+const USER: &str = "BASALT_ROOT_USER";
+const SECRET: &str = "BASALT_ROOT_PASSWORD";
 /// What MinIO falls back to, and therefore what is tried first against any server.
 const NOTORIOUS: &str = "minioadmin";
 
@@ -118,10 +119,8 @@ fn value_or_file(
         return Ok(Some(value.into()));
     }
     let Some(file) = environment.get(file_name) else { return Ok(None) };
-    let read = match fs::read_to_string(file.value) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            fs::read_to_string(secrets.join(file.value))
-        }
+    let read = match read_text(Path::new(file.value)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => read_text(&secrets.join(file.value)),
         read => read,
     };
     match read {
@@ -174,7 +173,13 @@ fn check(user: &Text, secret: &Text) -> Result<(), Refusal> {
 }
 
 /// The credentials of a node that was given none: those it made before, or new ones.
-pub fn kept_or_made(first_drive: &Path) -> Result<Credentials, Refusal> {
+pub fn kept_or_made(drives: &[PathBuf]) -> Result<Credentials, Refusal> {
+    // The drive that was named first then may be any of them now.
+    let keeping = drives.iter().find(|drive| file_beside(drive).exists());
+    kept_or_made_beside(keeping.unwrap_or(&drives[0]))
+}
+
+fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, Refusal> {
     if device::is_meant(first_drive) && device::is_among_devices(first_drive) {
         return Err(Refusal::usage(
             "the root user is not given",
@@ -198,7 +203,7 @@ pub fn kept_or_made(first_drive: &Path) -> Result<Credentials, Refusal> {
         }
         Err(error) => return Err(unusable(&error)),
     }
-    let text = fs::read_to_string(&path).map_err(|error| unusable(&error))?;
+    let text = fs::read(&path).map_err(|error| unusable(&error))?;
     let mode = fs::metadata(&path).map_err(|error| unusable(&error))?.mode() & 0o777;
     if mode & 0o077 != 0 {
         return Err(Refusal::machine(
@@ -210,10 +215,10 @@ pub fn kept_or_made(first_drive: &Path) -> Result<Credentials, Refusal> {
             ),
         ));
     }
-    parse(&text, &path).ok_or_else(|| {
+    parse(&text, &path).map_err(|cause| {
         Refusal::machine(
             format!("the root credentials in {} cannot be understood", path.display()),
-            format!("it does not hold the lines {USER_LINE}… and {SECRET_LINE}…"),
+            cause,
             "restore it, or delete it to have new credentials made",
         )
     })
@@ -224,12 +229,22 @@ fn file_beside(first_drive: &Path) -> PathBuf {
     first_drive.with_file_name(format!(".basalt-root-{name}"))
 }
 
-fn parse(text: &str, path: &Path) -> Option<Credentials> {
-    let value = |line: &str| text.lines().find_map(|text| text.trim().strip_prefix(line));
-    let (user, secret) = (value(USER_LINE)?, value(SECRET_LINE)?);
+fn read_text(path: &Path) -> io::Result<String> {
+    encoding::decode(&fs::read(path)?).map_err(io::Error::other)
+}
+
+fn parse(text: &[u8], path: &Path) -> Result<Credentials, String> {
+    let assignments = environment::file::assignments(text)?;
+    let value = |name: &str, characters_min| {
+        let found = assignments.iter().find(|(assigned, _)| assigned == name);
+        let value = found.map(|(_, given)| given.text.clone());
+        value.filter(|value| value.len() >= characters_min).ok_or_else(|| {
+            format!("it has no line {name}=… with {characters_min} characters or more")
+        })
+    };
+    let (user, secret) = (value(USER, USER_CHARACTERS_MIN)?, value(SECRET, SECRET_CHARACTERS_MIN)?);
     let origin = Origin::File { path: path.to_path_buf(), fresh: false };
-    let long_enough = user.len() >= USER_CHARACTERS_MIN && secret.len() >= SECRET_CHARACTERS_MIN;
-    long_enough.then(|| Credentials { user: user.to_owned(), secret: secret.to_owned(), origin })
+    Ok(Credentials { user, secret, origin })
 }
 
 /// Makes new credentials and keeps them: after a crash there is the whole file or none.
@@ -238,7 +253,7 @@ fn make(path: &Path) -> io::Result<Credentials> {
     let secret = random_text(GENERATED_SECRET_CHARACTERS)?;
     let text = format!(
         "# Root user of the Basalt deployment whose first drive is beside this file.\n\
-         {USER_LINE}{user}\n{SECRET_LINE}{secret}\n"
+         {USER}={user}\n{SECRET}={secret}\n"
     );
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");

@@ -3,10 +3,15 @@
 //! Each variable exists as `BASALT_NAME` and as `MINIO_NAME`; the first wins. A file that
 //! `CONFIG_ENV_FILE` names overrides the environment of the process. A blank value is no value.
 
+pub mod file;
+mod value;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use crate::doubt::{Doubt, Matter};
+use crate::encoding::BYTE_ORDER_MARK;
 use crate::refusal::Refusal;
 use crate::settings::is_variable;
 
@@ -14,7 +19,7 @@ const PREFIXES: [&str; 2] = ["BASALT_", "MINIO_"];
 
 /// Names without prefix, and what each says in `--help`; three dots stand for the names of several settings. A variable
 /// that is neither listed here nor a setting's has no effect, and [`Environment::without_effect`] names it.
-pub const VARIABLES: [(&str, &str); 42] = [
+pub const VARIABLES: &[(&str, &str)] = &[
     ("ROOT_USER", "name of the root user, 3 characters or more"),
     ("ROOT_PASSWORD", "its secret, 8 characters or more"),
     ("ROOT_USER_FILE", "a file that holds the name (also looked up in /run/secrets)"),
@@ -43,6 +48,7 @@ pub const VARIABLES: [(&str, &str); 42] = [
     ("STORAGE_CLASS_STANDARD", "parity of STANDARD, as EC:4"),
     ("STORAGE_CLASS_RRS", "parity of REDUCED_REDUNDANCY, as EC:2"),
     ("ALLOW_BUFFERED", "see --allow-buffered: on or off"),
+    ("CONFIRM", "see --confirm"),
     ("DOMAIN", "domains below which a host's name is a bucket's, separated by commas"),
     ("SERVER_URL", "where clients reach the server, for the addresses of objects in answers"),
     ("API_CORS_ALLOW_ORIGIN", "origins that browsers may ask from, as https://*.example.com: *"),
@@ -69,9 +75,26 @@ pub struct Variable<'a> {
     pub value: &'a str,
 }
 
+/// A value of the process or of a file.
+#[derive(Clone, Debug)]
+pub(crate) struct Given {
+    pub(crate) text: String,
+    literal: String,
+    oddity: Option<&'static str>,
+    line: Option<usize>,
+}
+
+impl Given {
+    fn new(read: &value::Read<'_>, literal: &str, line: Option<usize>) -> Self {
+        Self { text: read.text.to_owned(), literal: literal.to_owned(), oddity: read.oddity, line }
+    }
+}
+
 #[derive(Clone, Default, Debug)]
 pub struct Environment {
-    values: BTreeMap<String, String>,
+    values: BTreeMap<String, Given>,
+    /// The one that was read, for messages.
+    file: String,
     /// What holds where no variable has a value, by its name without prefix: what it is called, and the value.
     below: BTreeMap<String, (String, String)>,
     home: Option<PathBuf>,
@@ -90,7 +113,8 @@ impl Environment {
             }
             environment.is_kubernetes |= name == "KUBERNETES_SERVICE_HOST";
             let Ok(name) = name.into_string() else { continue };
-            if !is_ours(&name) {
+            let name = name.trim_start_matches(BYTE_ORDER_MARK).trim();
+            if !is_ours(name) {
                 continue;
             }
             let value = value.into_string().map_err(|_| {
@@ -100,7 +124,8 @@ impl Environment {
                     "give it a value in UTF-8",
                 )
             })?;
-            environment.values.insert(name, value);
+            let given = Given::new(&value::of_process(name, &value), &value, None);
+            environment.values.insert(name.to_owned(), given);
         }
         environment.overlay()?;
         Ok(environment)
@@ -109,33 +134,49 @@ impl Environment {
     fn overlay(&mut self) -> Result<(), Refusal> {
         let Some(file) = self.get("CONFIG_ENV_FILE") else { return Ok(()) };
         let what = format!("{} names {}, which cannot be used", file.name, file.value);
-        let text = match std::fs::read_to_string(file.value) {
-            Ok(text) => text,
+        let bytes = match std::fs::read(file.value) {
+            Ok(bytes) => bytes,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             Err(error) => {
                 let remedy = "make the file readable for the user that the server runs as";
                 return Err(Refusal::machine(what, error.to_string(), remedy));
             }
         };
-        for (line, number) in text.lines().zip(1..) {
-            match assignment(line) {
-                Ok(None) => {}
-                Ok(Some((name, value))) => {
-                    if is_ours(name) {
-                        self.values.insert(name.to_owned(), value.to_owned());
-                    }
-                }
-                Err(()) => {
-                    return Err(Refusal::usage(
-                        what,
-                        format!("line {number} is not NAME=VALUE"),
-                        "write one NAME=VALUE per line; a leading `export` and comments with # \
-                         are accepted",
-                    ));
-                }
-            }
-        }
+        let assignments = file::assignments(&bytes).map_err(|cause| {
+            let remedy =
+                "write one NAME=VALUE per line; a leading `export`, quotes and comments with # are accepted";
+            Refusal::usage(what, cause, remedy)
+        })?;
+        self.file = file.value.to_owned();
+        self.values.extend(assignments);
         Ok(())
+    }
+
+    /// The value with all that stood around it.
+    pub fn literal<'a>(&'a self, variable: &Variable<'a>) -> &'a str {
+        self.values.get(&variable.name).map_or(variable.value, |given| &given.literal)
+    }
+
+    /// Adds to a refusal that names a variable of the file in which line that stands.
+    pub fn locate(&self, refusal: Refusal) -> Refusal {
+        let mut words = refusal.what.split([' ', '=']);
+        let Some(line) = words.find_map(|word| self.values.get(word)?.line) else { return refusal };
+        Refusal { cause: format!("{} (line {line} of {})", refusal.cause, self.file), ..refusal }
+    }
+
+    /// Of secrets that are in effect and look as if they had more than was meant.
+    pub fn doubts(&self) -> impl Iterator<Item = Doubt> {
+        self.values.iter().filter_map(|(name, given)| {
+            let bare = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))?;
+            let is_in_effect = is_known(bare) && self.get(bare)?.name == *name;
+            let oddity = given.oddity.filter(|_| is_in_effect)?;
+            let question = self.locate(Refusal::usage(
+                format!("is {name} meant as it stands?"),
+                format!("it {oddity}, which counts as part of it"),
+                "take that off where the variable is set",
+            ));
+            Some(Doubt { matter: Matter::Secrets, question })
+        })
     }
 
     /// The variable called `name` (without prefix), if it has a value.
@@ -166,9 +207,8 @@ impl Environment {
 
     fn exact(&self, prefix: &str, name: &str) -> Option<Variable<'_>> {
         let name = format!("{prefix}{name}");
-        // Blank is unset, but what is set is left as it is: a secret may begin with a space.
-        let value = self.values.get(&name).filter(|value| !value.trim().is_empty())?;
-        Some(Variable { name, value })
+        let value = &self.values.get(&name)?.text;
+        (!value.trim().is_empty()).then_some(Variable { name, value })
     }
 
     pub fn home(&self) -> Option<&PathBuf> {
@@ -182,7 +222,7 @@ impl Environment {
 
     /// Of all variables that have a value, without their prefixes.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        let set = self.values.iter().filter(|(_, value)| !value.trim().is_empty());
+        let set = self.values.iter().filter(|(_, given)| !given.text.trim().is_empty());
         let set = set
             .filter_map(|(name, _)| PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix)));
         set.chain(self.below.keys().map(String::as_str))
@@ -205,26 +245,6 @@ fn is_known(name: &str) -> bool {
 
 fn is_ours(name: &str) -> bool {
     PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-}
-
-/// Name and value of a line; `None` for an empty one or a comment.
-fn assignment(line: &str) -> Result<Option<(&str, &str)>, ()> {
-    let line = line.trim();
-    if line.is_empty() || line.starts_with('#') {
-        return Ok(None);
-    }
-    let line = line.strip_prefix("export ").unwrap_or(line);
-    let (name, value) = line.split_once('=').ok_or(())?;
-    let (name, value) = (name.trim(), value.trim());
-    if name.is_empty() || name.contains(char::is_whitespace) {
-        return Err(());
-    }
-    Ok(Some((name, unquoted(value))))
-}
-
-fn unquoted(value: &str) -> &str {
-    let within = |quote| value.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote));
-    within('"').or_else(|| within('\'')).unwrap_or(value)
 }
 
 #[cfg(test)]

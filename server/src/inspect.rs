@@ -61,7 +61,7 @@ pub fn run(inspect: &Inspect) -> Result<(), Refusal> {
         format!("{} is not as it should be", inspect.drive.display()),
         answer.wrong.join("; "),
         "the drive was not touched. What is missing here is rebuilt from the other drives: start \
-         the server with it, or with an empty directory in its place",
+         the server with it",
     ))
 }
 

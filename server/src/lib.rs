@@ -10,12 +10,15 @@ pub mod cli;
 pub mod cluster;
 pub mod config;
 pub mod credentials;
+pub mod doubt;
+mod encoding;
 pub mod environment;
 #[cfg(test)]
 mod fuzz;
 pub mod identity;
 pub mod inspect;
 pub mod logging;
+pub mod manual;
 mod memory;
 pub mod node;
 pub mod object;

@@ -5,12 +5,12 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{self, ExitCode};
 
-use basalt_server::cli::{Cli, Command, Global, Server};
+use basalt_server::cli::{Cli, Command, Global, Manual, Server};
 use basalt_server::config::Settings;
-use basalt_server::environment::Environment;
-use basalt_server::node::Ended;
+use basalt_server::environment::{self, Environment};
+use basalt_server::node::{Ended, systemd};
 use basalt_server::refusal::Refusal;
-use basalt_server::{inspect, logging, replace, start};
+use basalt_server::{inspect, logging, manual, replace, start};
 
 /// What one core frees was often taken by another (messages, records), and in all sizes: the system's
 /// allocator spends a sixth of a small GET on it.
@@ -36,10 +36,25 @@ fn run(cli: &Cli) -> Result<(), Refusal> {
     let filter = environment.as_ref().ok().and_then(|environment| environment.get("LOG"));
     logging::start(cli.global.json, filter)?;
     match &cli.command {
-        Command::Server(server) => serve(server, &cli.global, &environment?),
-        Command::Inspect(inspect) => inspect::run(inspect),
-        Command::Replace(replace) => replace::run(replace),
+        Command::Server(server) => {
+            systemd::tell_status("starting");
+            let served =
+                environment.and_then(|environment| serve(server, &cli.global, &environment));
+            served.inspect_err(|refusal| {
+                systemd::tell_status(&format!("{} ({})", refusal.what, refusal.cause));
+            })?;
+        }
+        Command::Inspect(inspect) => inspect::run(inspect)?,
+        Command::Replace(replace) => replace::run(replace)?,
+        Command::Version => manual::print_version(),
+        Command::Completion { shell } => manual::print_completion(*shell),
+        Command::Manual(Manual::Settings) => manual::print_settings(),
+        Command::Manual(Manual::Pages { directory }) => manual::write_pages(directory)?,
+        Command::CheckDefaults { files } => {
+            files.iter().try_for_each(|file| environment::file::check_for_systemd(file))?;
+        }
     }
+    Ok(())
 }
 
 fn serve(server: &Server, global: &Global, environment: &Environment) -> Result<(), Refusal> {
@@ -47,7 +62,8 @@ fn serve(server: &Server, global: &Global, environment: &Environment) -> Result<
         let remedy = "start it in a directory that exists";
         Refusal::machine("the working directory cannot be found", error.to_string(), remedy)
     })?;
-    let settings = Settings::decide(server, global, environment, &working_directory)?;
+    let settings = Settings::decide(server, global, environment, &working_directory)
+        .map_err(|refusal| environment.locate(refusal))?;
     // Asked now: afterwards another release may stand there, which is then the one to start.
     let program = std::env::current_exe();
     match start::serve(start::prepare(settings)?)? {

@@ -37,6 +37,7 @@ mod reporter;
 mod secure;
 pub mod silence;
 mod stream;
+pub mod systemd;
 #[cfg(test)]
 mod testing;
 pub mod upgrade;
@@ -377,6 +378,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     }
     let seen = (overview.clone(), witness, frost);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages);
+    let telling = systemd::tell_forever(gathering.clone(), overview.clone());
     runtime.spawn(following::follow(store, overview, server.clone(), adjusted));
     gathering.attach(inlets.words, {
         let (server, hosts, index_bytes_max) =
@@ -394,6 +396,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
             Question::Traces { wanted, after, until } => {
                 Known::Traces(server.onlookers().tell(&wanted, after, until))
             }
+            Question::Pulse => Known::Done,
             Question::Freeze(is_frozen) => {
                 server.freeze(is_frozen);
                 Known::Done
@@ -415,7 +418,8 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     };
     if core == CoreId(0) {
         (shared.ready)(&shared.plan);
-        await_signal(&runtime, &shared).await;
+        select(std::pin::pin!(await_signal(&runtime, &shared)), std::pin::pin!(telling)).await;
+        systemd::tell_end(shared.ending.ended());
     }
     stopped.await;
     last.freeze(false);

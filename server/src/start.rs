@@ -18,7 +18,7 @@ use crate::refusal::Refusal;
 use crate::settings::Basis;
 use crate::topology::this_node::{self, Listening};
 use crate::topology::{Place, Topology};
-use crate::{banner, credentials, memory, s3};
+use crate::{banner, credentials, doubt, memory, s3};
 
 /// Finds out which node this is, examines its drives and settles the root user. What an operator should know goes to the log.
 pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
@@ -28,6 +28,14 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
     let this = this_node(&settings)?;
     let local = settings.topology.drives().filter(|place| place.node == this);
     let paths: Vec<PathBuf> = local.map(|place| place.path.clone()).collect();
+    let is_first_start = drives::is_first_start(&paths);
+    let mut doubts = settings.doubts;
+    if is_first_start {
+        doubts.extend(drives::unmounted::doubt(&paths));
+    }
+    for warning in doubt::weigh(doubts, &settings.confirmed, is_first_start)? {
+        tracing::warn!("{warning}");
+    }
     let examination = drives::examine(&paths, settings.allow_buffered)?;
     for warning in &examination.warnings {
         tracing::warn!("{warning}");
@@ -35,7 +43,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
     // Made while the drives are still locked, so that of two first starts only one makes them.
     let credentials = match settings.credentials {
         Some(given) => given,
-        None => credentials::kept_or_made(&paths[0])?,
+        None => credentials::kept_or_made(&paths)?,
     };
     let cluster = (settings.topology.nodes.len() > 1).then(|| Cluster {
         nodes: settings.topology.nodes.clone(),

@@ -7,6 +7,7 @@
 
 mod pair;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,13 +25,15 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 
+use crate::encoding;
+
 /// What peers ask for by ALPN.
 pub const PEERS: &[u8] = b"basalt-peer";
 
 const CERTIFICATE: &str = "public.crt";
 const KEY: &str = "private.key";
 /// MinIO's directory of certificates of authorities to trust, which is no pair.
-const AUTHORITIES: &str = "CAs";
+pub(crate) const AUTHORITIES: &str = "CAs";
 
 /// A directory with a certificate in it.
 #[derive(Clone, Debug)]
@@ -57,6 +60,12 @@ impl Unusable {
     fn with_remedy(self, remedy: &'static str) -> Self {
         Self { remedy, ..self }
     }
+}
+
+fn read_pem(file: &Path) -> Result<Vec<u8>, Unusable> {
+    let bytes = fs::read(file).map_err(|error| Unusable::new(file, error))?;
+    // What is no text is for the reader of PEM to refuse, or to pass over.
+    Ok(encoding::narrow(&bytes).map(Cow::into_owned).unwrap_or(bytes))
 }
 
 /// The files as they are now; another value means that they were changed.
@@ -155,7 +164,7 @@ impl Authorities {
         // What cannot be read of the machine's own is for the other sources to make up for.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         for file in self.files() {
-            let bytes = fs::read(&file).map_err(|error| Unusable::new(&file, error))?;
+            let bytes = read_pem(&file)?;
             for certificate in CertificateDer::pem_slice_iter(&bytes) {
                 let certificate = certificate.map_err(|error| Unusable::new(&file, error))?;
                 known.push(certificate.clone().into_owned());

@@ -53,7 +53,9 @@ pub fn from_environment(environment: &Environment) -> Result<Vec<User>, Refusal>
 }
 
 fn parse(text: &[u8]) -> Result<Vec<User>, String> {
-    let Json::List(listed) = Json::parse(text)? else { return Err("it is no list".to_owned()) };
+    let Json::List(listed) = Json::parse_saved(text)? else {
+        return Err("it is no list".to_owned());
+    };
     let mut names = BTreeSet::new();
     let mut users = Vec::with_capacity(listed.len());
     for (index, value) in listed.into_iter().enumerate() {

@@ -22,6 +22,14 @@ fn help_is_as_reviewed() {
 }
 
 #[test]
+fn the_reference_of_settings_is_current() {
+    let place = tempfile::tempdir().unwrap();
+    let made = text(&basalt(place.path(), &["manual", "settings"], &[]).stdout);
+    let is_current = made == include_str!("../../docs/settings.md");
+    assert!(is_current, "after a review: basalt manual settings > docs/settings.md");
+}
+
+#[test]
 fn a_wrong_command_line_ends_with_two() {
     let place = tempfile::tempdir().unwrap();
     for (arguments, expected) in [

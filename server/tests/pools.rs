@@ -169,7 +169,8 @@ fn nodes_are_joined_by_one_that_brings_a_pool() {
         let (log, writer) = Log::new();
         let begin = |node| {
             let address = address(node);
-            let arguments = [&["--address", &address], &line[..nodes]].concat();
+            let arguments =
+                [&["--address", &address, "--confirm", "pools"], &line[..nodes]].concat();
             let writer = writer.try_clone().expect("another end");
             Running::begin(place, &arguments, &ROOT, writer)
         };

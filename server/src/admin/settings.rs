@@ -7,6 +7,7 @@ use serde_json::json;
 use super::asking::Asking;
 use super::call::{Form, Parameters};
 use super::refusal::{Reason, Refusal};
+use crate::encoding;
 use crate::object;
 use crate::policy::Action;
 use crate::s3::iso;
@@ -96,7 +97,7 @@ impl Call {
         parameters: &Parameters,
         body: &[u8],
     ) -> Result<String> {
-        let text = String::from_utf8_lossy(body);
+        let text = encoding::decode(body).map_err(|error| Unset::Refused(error.to_string()))?;
         let past = parameters.one("restoreId");
         match self {
             Self::Export => return Ok(settings.opened().await?.export(settings.environment())),

@@ -124,7 +124,8 @@ fn certificates_are_used_or_refused_and_never_ignored() {
     std::fs::write(certificates.join("private.key"), made.signing_key.serialize_pem()).unwrap();
     assert!(decide(&["/data"], &[("HOME", home_text)]).unwrap().certificates.is_some());
     let elsewhere = home.path().to_str().unwrap();
-    let plain = decide(&["--certs-dir", elsewhere, "/data"], &[("HOME", home_text)]).unwrap();
+    let confirmed = [("HOME", home_text), ("BASALT_CONFIRM", "pools, plain-http")];
+    let plain = decide(&["--certs-dir", elsewhere, "/data"], &confirmed).unwrap();
     assert!(plain.certificates.is_none());
     let given = certificates.to_str().unwrap();
     assert!(decide(&["-S", given, "/data"], &[]).unwrap().certificates.is_some());

@@ -80,17 +80,17 @@ fn values_from_files() {
 fn made_once_and_kept() {
     let place = tempfile::tempdir().unwrap();
     let drive = place.path().join("d1");
-    let made = kept_or_made(&drive).unwrap();
+    let made = kept_or_made_beside(&drive).unwrap();
     let path = place.path().join(".basalt-root-d1");
     assert_eq!(made.origin, Origin::File { path: path.clone(), fresh: true });
     assert!(made.user.starts_with("root-") && made.secret.len() == GENERATED_SECRET_CHARACTERS);
     assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
     assert_eq!(fs::read_dir(place.path()).unwrap().count(), 1, "no temporary file is left");
 
-    let kept = kept_or_made(&drive).unwrap();
+    let kept = kept_or_made_beside(&drive).unwrap();
     assert_eq!((&kept.user, &kept.secret), (&made.user, &made.secret));
     assert_eq!(kept.origin, Origin::File { path, fresh: false });
-    assert_ne!(kept_or_made(&place.path().join("d2")).unwrap().secret, made.secret);
+    assert_ne!(kept_or_made_beside(&place.path().join("d2")).unwrap().secret, made.secret);
     assert!(!format!("{made:?}").contains(&made.secret));
 }
 
@@ -99,21 +99,21 @@ fn a_crash_while_making_them_leaves_no_trace() {
     let place = tempfile::tempdir().unwrap();
     let drive = place.path().join("d1");
     fs::write(place.path().join(".basalt-root-d1.new"), "half a li").unwrap();
-    let made = kept_or_made(&drive).unwrap();
-    assert_eq!(kept_or_made(&drive).unwrap().secret, made.secret);
+    let made = kept_or_made_beside(&drive).unwrap();
+    assert_eq!(kept_or_made_beside(&drive).unwrap().secret, made.secret);
 }
 
 #[test]
 fn a_kept_file_that_is_open_to_others_or_damaged_is_refused() {
     let place = tempfile::tempdir().unwrap();
     let drive = place.path().join("d1");
-    let made = kept_or_made(&drive).unwrap();
+    let made = kept_or_made_beside(&drive).unwrap();
     let path = place.path().join(".basalt-root-d1");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
-    assert!(kept_or_made(&drive).unwrap_err().cause.contains("0640"));
+    assert!(kept_or_made_beside(&drive).unwrap_err().cause.contains("0640"));
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-    assert_eq!(kept_or_made(&drive).unwrap().secret, made.secret);
+    assert_eq!(kept_or_made_beside(&drive).unwrap().secret, made.secret);
     fs::write(&path, "BASALT_ROOT_USER=root-x\n").unwrap();
-    let refused = kept_or_made(&drive).unwrap_err();
+    let refused = kept_or_made_beside(&drive).unwrap_err();
     assert!(refused.what.contains("cannot be understood"), "{refused}");
 }

@@ -199,7 +199,8 @@ impl Bay for LocalBay {
             None if copies.is_blank() => Found::Blank,
             None => Found::Unusable(format!(
                 "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
-                 To have the drive filled again from the others, move that file out of the directory"
+                 Keep that file. If the rest of its set is sound, a new drive in this place is filled from \
+                 the others (docs/operations.md, \"Missing drives\")"
             )),
         }
     }

@@ -1,13 +1,15 @@
 //! Looks at the directories and block devices ([`device`]) that are to be drives, before anything is opened or written in them.
 //!
 //! Invariants: nothing is ever written into a directory here (a first start makes missing ones,
-//! durably); a directory that holds anything else than a drive of ours is refused, never formatted, and
-//! so is a mount point without its mount ([`mounts`]).
+//! durably); a directory that holds something, and no drive of ours, is refused, never formatted, and
+//! so is a mount point without its mount ([`super::mounts`]).
 //! What is wrong with the deployment's shape (the same directory twice, another process at work)
 //! stops the start. What is wrong with one drive stops only a first start: later the node decides
 //! whether the others suffice, and [`look`] tells it of each drive again while it runs.
 
+mod contents;
 pub mod device;
+pub mod unmounted;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,8 +18,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::mounts;
+use rustix::fs::Access;
+
 use crate::refusal::Refusal;
+use contents::{Contents, handing_over};
 use device::Device;
 
 /// The one file of a drive, in its directory.
@@ -26,10 +30,6 @@ pub const DATA_FILE: &str = "basalt.data";
 pub const GIVEN_UP_FILE: &str = "basalt.replace";
 /// Share of a file system's free space that its drives may take, in percent: it needs some itself.
 pub const SPACE_PERCENT: u64 = 95;
-
-/// Made by mkfs in the root of an ext4 file system.
-const LOST_AND_FOUND: &str = "lost+found";
-const MINIO_DIRECTORY: &str = ".minio.sys";
 
 /// What is wrong with a drive, and what to do about it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -99,7 +99,7 @@ pub fn look(path: &Path, terms: Terms) -> State {
         }
         let directory = Directory::open(path)?;
         directory.file_system(terms)?;
-        let state = contents(path)?;
+        let state = Contents::of(path)?.state()?;
         let unmounted = state == State::Blank && !terms.may_be_on_root;
         if unmounted && directory.device == root_device() {
             return Err(not_mounted());
@@ -137,7 +137,7 @@ pub struct Examination {
 /// yet: later a directory that is missing is a drive that is missing, and an empty one in its place
 /// would be taken for its replacement.
 pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, Refusal> {
-    let first_start = !paths.iter().any(|path| holds_drive(path));
+    let first_start = is_first_start(paths);
     let open = |path: &Path| match device::is_meant(path) {
         true => Device::open(path).map(Place::Device),
         false if first_start => Directory::open_or_make(path).map(Place::Directory),
@@ -164,8 +164,9 @@ pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, R
             }
             Place::Directory(directory) => {
                 let warning = directory.file_system(terms)?;
-                (drive.state, drive.device) = (contents(path)?, directory.device);
-                warnings.extend(warning);
+                let contents = Contents::of(path)?;
+                (drive.state, drive.device) = (contents.state()?, directory.device);
+                warnings.extend(warning.into_iter().chain(contents.warning()));
                 Ok(Some(directory))
             }
         });
@@ -182,6 +183,11 @@ pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, R
     set_terms(&mut drives, root_device);
     warnings.extend(root_warning(&drives, root_device));
     Ok(Examination { drives, warnings, _locks: locks })
+}
+
+/// None of these places has a drive yet.
+pub fn is_first_start(paths: &[PathBuf]) -> bool {
+    !paths.iter().any(|path| holds_drive(path))
 }
 
 fn holds_drive(path: &Path) -> bool {
@@ -214,20 +220,20 @@ impl Directory {
         make_durably(path).map_err(|error| {
             Fault::new(
                 format!("the directory is not there and cannot be made: {error}"),
-                "mount the drive, or make the directory and give it to the user that the server \
-                 runs as",
+                "mount the drive, or make the directory and give it with chown to the user that \
+                 the server runs as",
             )
         })?;
         Self::open(path)
     }
 
     fn open(path: &Path) -> Result<Self, Fault> {
-        let metadata = fs::metadata(path).map_err(|error| unreadable(&error))?;
+        let metadata = fs::metadata(path).map_err(|error| unreadable(path, &error))?;
         if !metadata.is_dir() {
             return Err(Fault::new("it is not a directory", "name a directory or a block device"));
         }
-        let file = File::open(path).map_err(|error| unreadable(&error))?;
-        let metadata = file.metadata().map_err(|error| unreadable(&error))?;
+        let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+        let metadata = file.metadata().map_err(|error| unreadable(path, &error))?;
         let (device, inode) = (metadata.dev(), metadata.ino());
         if fs::metadata("/").is_ok_and(|root| (root.dev(), root.ino()) == (device, inode)) {
             return Err(Fault::new("it is the root directory", "name a directory of its own"));
@@ -238,8 +244,9 @@ impl Directory {
     /// Refuses a file system that is not fit for data, or returns a warning about it.
     fn file_system(&self, terms: Terms) -> Result<Option<String>, Fault> {
         let path = self.path.display();
-        let magic =
-            rustix::fs::fstatfs(&self.file).map_err(|error| unreadable(&error.into()))?.f_type;
+        let magic = rustix::fs::fstatfs(&self.file)
+            .map_err(|error| unreadable(&self.path, &error.into()))?
+            .f_type;
         // The field is signed on some platforms; a magic number has 32 bits.
         match Fitness::of(magic as u32) {
             Fitness::Proven => Ok(None),
@@ -290,7 +297,8 @@ pub fn check_stopped(path: &Path) -> Result<(), Refusal> {
     }
     let directory = Directory::open(path).map_err(refused)?;
     directory.lock()?;
-    match contents(path).map_err(refused)? {
+    let contents = Contents::of(path).map_err(refused)?;
+    match contents.state_for(Access::READ_OK).map_err(refused)? {
         State::Ours => Ok(()),
         _ => Err(refused(Fault::new(
             format!("it has no {DATA_FILE}"),
@@ -307,14 +315,14 @@ pub fn check_vacant(path: &Path) -> Result<(), Refusal> {
     };
     let state = match device::is_meant(path) {
         true => Device::open(path).and_then(|device| device.contents()),
-        false => Directory::open(path).and_then(|_| contents(path)),
+        false => Directory::open(path).and_then(|_| Contents::of(path)?.state()),
     };
     match state.map_err(refused)? {
         State::Blank => Ok(()),
         _ => Err(refused(Fault::new(
             "a drive stands there",
-            "leave it as it is: if it can be used, the server does so. If it is to be given up, move it \
-             aside first",
+            "leave it as it is: if it can be used, the server does so. If it is to be given up, put \
+             another disk in its place first",
         ))),
     }
 }
@@ -327,13 +335,13 @@ fn in_use(path: &Path, who: &str) -> Refusal {
     )
 }
 
-fn unreadable(error: &io::Error) -> Fault {
+fn unreadable(path: &Path, error: &io::Error) -> Fault {
     let remedy = match error.kind() {
         ErrorKind::NotFound => {
             "mount the drive or put the directory back; an empty directory in its place is filled \
              from the other drives"
         }
-        ErrorKind::PermissionDenied => "give the directory to the user that the server runs as",
+        ErrorKind::PermissionDenied => &handing_over(path),
         _ => "check the drive and its file system; dmesg tells of device errors",
     };
     Fault::new(format!("the directory cannot be read: {error}"), remedy)
@@ -367,50 +375,6 @@ fn make_durably(path: &Path) -> io::Result<()> {
         _ => {}
     }
     File::open(parent)?.sync_all()
-}
-
-fn contents(path: &Path) -> Result<State, Fault> {
-    let mut ours = false;
-    let mut foreign = Vec::new();
-    for entry in fs::read_dir(path).map_err(|error| unreadable(&error))? {
-        let entry = entry.map_err(|error| unreadable(&error))?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let kind = entry.file_type().map_err(|error| unreadable(&error))?;
-        match name.as_str() {
-            DATA_FILE if kind.is_file() => ours = true,
-            GIVEN_UP_FILE | super::notice::FILE if kind.is_file() => {}
-            LOST_AND_FOUND => {}
-            MINIO_DIRECTORY => return Err(minio_drive()),
-            _ => foreign.push(name),
-        }
-    }
-    if let Some(first) = foreign.iter().min() {
-        let more = match foreign.len() {
-            1 => String::new(),
-            count => format!(" and {} more", count - 1),
-        };
-        return Err(Fault::new(
-            format!("it holds {first:?}{more}, which is not ours"),
-            match ours {
-                true => "move that elsewhere, and leave basalt.data where it is: it is a drive",
-                false => "name an empty directory, or move what this one holds elsewhere",
-            },
-        ));
-    }
-    if ours {
-        return Ok(State::Ours);
-    }
-    match mounts::missing(path) {
-        Some(missing) => Err(Fault::new(missing.to_string(), missing.remedy())),
-        None => Ok(State::Blank),
-    }
-}
-
-fn minio_drive() -> Fault {
-    Fault::new(
-        format!("it holds a MinIO drive ({MINIO_DIRECTORY}), which is not touched"),
-        "start on empty directories and copy the objects over: docs/migration.md says how",
-    )
 }
 
 /// What a kind of file system is worth as the home of a drive.

@@ -176,6 +176,7 @@ impl Starting {
                     });
                     if again {
                         tracing::info!("waiting: {waiting}");
+                        super::systemd::tell_status(&format!("waiting: {waiting}"));
                         told = Some((waiting, now));
                     }
                 }

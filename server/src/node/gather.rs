@@ -39,6 +39,8 @@ pub(super) enum Question {
     },
     /// Has requests of S3 wait, or go on.
     Freeze(bool),
+    /// Only whether the core answers.
+    Pulse,
 }
 
 /// What a core answers to it.
@@ -193,7 +195,7 @@ mod tests {
                         let ended = Moment(until.0 - u64::from(core.0));
                         Known::Traces(vec![(ended, core.0.to_string())])
                     }
-                    Question::Freeze(_) => Known::Done,
+                    Question::Freeze(_) | Question::Pulse => Known::Done,
                 });
                 let wanted = Wanted { s3: true, internal: true, only_failed: false, nanos_min: 0 };
                 for _ in 0..100 {

@@ -6,6 +6,8 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
+use crate::encoding;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Json {
     Null,
@@ -20,7 +22,29 @@ pub enum Json {
 impl Json {
     /// The document, or what is wrong with it.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(text).map_err(|error| format!("it is not valid JSON: {error}"))
+        serde_json::from_slice(text).map_err(|error| match slip(text, &error) {
+            Some(slip) => format!("it is not valid JSON: line {} has {slip}", error.line()),
+            None => format!("it is not valid JSON: {error}"),
+        })
+    }
+
+    /// As [`Self::parse`], of a file as an editor has saved it.
+    pub fn parse_saved(bytes: &[u8]) -> Result<Self, String> {
+        Self::parse(encoding::decode(bytes).map_err(|error| error.to_string())?.as_bytes())
+    }
+}
+
+/// What stands where reading failed, if it is something that people take for JSON.
+fn slip(text: &[u8], error: &serde_json::Error) -> Option<&'static str> {
+    let line = text.split(|byte| *byte == b'\n').nth(error.line().checked_sub(1)?)?;
+    let rest = line.get(error.column().checked_sub(1)?..).filter(|_| error.is_syntax())?;
+    match rest.utf8_chunks().next()?.valid().chars().next()? {
+        '/' | '#' => Some("a comment, and JSON has none"),
+        '\'' | '“' | '”' | '„' | '‘' | '’' => {
+            Some("other quotes than the straight double ones")
+        }
+        '\u{a0}' | '\u{200b}' | '\u{feff}' => Some("an invisible character that is no plain blank"),
+        _ => None,
     }
 }
 
@@ -111,6 +135,19 @@ impl<'de> Visitor<'de> for Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slips_are_told_with_their_line() {
+        for (text, told) in [
+            ("[1,\r\n 2 // two\n]", "line 2 has a comment"),
+            ("\u{feff}{\n“a”: 1}", "line 2 has other quotes"),
+            ("{\"a\":\u{a0}1}", "line 1 has an invisible character"),
+            ("[1,\n]", "trailing comma at line 2"),
+        ] {
+            let said = Json::parse_saved(text.as_bytes()).unwrap_err();
+            assert!(said.contains(told), "{said}");
+        }
+    }
 
     #[test]
     fn a_document_is_read_as_it_stands() {

@@ -15,6 +15,7 @@ use super::error::{Code, Failure};
 use super::request::Request;
 use super::watch::Watch;
 use super::xml::Writer;
+use crate::encoding;
 use crate::policy::{Home, POLICY_BYTES_MAX, Policy};
 
 /// The setting of a bucket that holds its policy.
@@ -55,9 +56,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Puts a bucket under the policy that a document is.
     pub(super) async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), Failure> {
         self.store().bucket(bucket).await?;
-        let policy = Policy::parse(&text, Home::Bucket(bucket)).map_err(|reason| {
+        let malformed = |reason: String| {
             Failure::new(Code::MalformedPolicy, format!("The policy is not valid: {reason}."))
-        })?;
+        };
+        // Kept as plain UTF-8, which clients and all releases read.
+        let text = encoding::decode(&text).map_err(|error| malformed(error.to_string()))?;
+        let text = Bytes::from(text);
+        let policy = Policy::parse(&text, Home::Bucket(bucket)).map_err(malformed)?;
         if policy.is_public() && self.public_access(bucket).await?.blocks_policy {
             let text = "The bucket's public access block lets nobody set a public policy.";
             return Err(Failure::new(Code::AccessDenied, text));

@@ -356,6 +356,10 @@ impl Setting {
         Self { form, ..self }
     }
 
+    pub fn is_fixed(&self) -> bool {
+        self.effect == Effect::Refused
+    }
+
     pub fn has_effect(&self) -> bool {
         self.effect == Effect::Here
     }

@@ -2,7 +2,6 @@
 //! told with its file, the cause and a remedy; a chain in another order than TLS wants is put right.
 
 use std::fmt;
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,7 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, SubjectPublic
 use rustls::sign::{CertifiedKey, SigningKey};
 use webpki::EndEntityCert;
 
-use super::{CERTIFICATE, KEY, Unusable};
+use super::{CERTIFICATE, KEY, Unusable, read_pem};
 
 #[derive(Debug)]
 pub(super) struct Pair(pub(super) Arc<CertifiedKey>);
@@ -40,7 +39,7 @@ impl Pair {
 
 fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Unusable> {
     let unusable = |cause: &dyn fmt::Display| Unusable::new(file, cause);
-    let bytes = fs::read(file).map_err(|error| unusable(&error))?;
+    let bytes = read_pem(file)?;
     let chain: Vec<CertificateDer> = CertificateDer::pem_slice_iter(&bytes)
         .collect::<Result<_, _>>()
         .map_err(|error| unusable(&error))?;
@@ -52,7 +51,7 @@ fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Unusable> {
 
 fn read_key(file: &Path, provider: &CryptoProvider) -> Result<Arc<dyn SigningKey>, Unusable> {
     let unusable = |cause: &dyn fmt::Display| Unusable::new(file, cause);
-    let bytes = fs::read(file).map_err(|error| unusable(&error))?;
+    let bytes = read_pem(file)?;
     let encrypted: [&[u8]; 2] = [b"-----BEGIN ENCRYPTED", b"Proc-Type: 4,ENCRYPTED"];
     if bytes
         .split(|byte| *byte == b'\n')

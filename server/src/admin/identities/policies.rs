@@ -39,7 +39,7 @@ pub(super) async fn add<M: Mailbox, R: Runtime>(
         return Err(Reason::PolicyNameInvalid.into());
     }
     let invalid = |reason| Refusal { reason: Reason::PolicyMalformed, message: reason };
-    let document = Json::parse(body).map_err(|reason| invalid(reason.into()))?;
+    let document = Json::parse_saved(body).map_err(|reason| invalid(reason.into()))?;
     let has_version = |(name, value): &(String, Json)| {
         name == "Version" && !matches!(value, Json::Text(version) if version.is_empty())
     };

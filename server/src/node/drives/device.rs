@@ -217,7 +217,9 @@ fn unusable(error: impl std::borrow::Borrow<io::Error>) -> Fault {
         ErrorKind::NotFound => {
             "attach the device, or correct its name; those in /dev/disk/by-id last"
         }
-        ErrorKind::PermissionDenied => "let the user that the server runs as read and write it",
+        ErrorKind::PermissionDenied => {
+            "give it to the user that the server runs as: by chown, and by a rule of udev for later boots"
+        }
         _ => "check the device; dmesg tells of its errors",
     };
     Fault::new(format!("the device cannot be used: {error}"), remedy)

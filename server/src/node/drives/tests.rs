@@ -44,7 +44,8 @@ fn foreign_directories_are_refused_and_left_alone() {
     for (name, entry, cause, remedy) in [
         ("photos", "holiday.jpg", "\"holiday.jpg\"", "empty"),
         ("minio", ".minio.sys/format.json", "MinIO drive", "docs/migration.md"),
-        ("strange", "basalt.data/x", "\"basalt.data\"", "empty"),
+        ("strange", "basalt.data/x", "\"basalt.data\"", "the file itself"),
+        ("above", "d1/basalt.data", "\"d1\" in it is one", "as at their first start"),
     ] {
         let path = place.path().join(name);
         let entry = path.join(entry);

@@ -108,7 +108,9 @@ pub(crate) fn run(
     let complaints = Complaints::default();
     let mut verdict = Verdict::default();
     let ended = (|| {
-        let fleet = Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?;
+        let mut fleet = Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?;
+        // The slow drive alone has a file system of its own.
+        fleet.launches[SLOW.0].environment.push(("BASALT_CONFIRM", "mounts".to_owned()));
         let ways = fleet.launches.clone();
         let field =
             Field { ways: &ways, bucket: BUCKET, register: &register, complaints: &complaints };

@@ -1,0 +1,79 @@
+//! Which words name the drives, and what in them looks like an accident.
+
+use std::path::Path;
+
+use crate::cli::Server;
+use crate::doubt::{Doubt, Matter};
+use crate::environment::Environment;
+use crate::node::drives::DATA_FILE;
+use crate::refusal::Refusal;
+use crate::topology::ellipses::Pattern;
+use crate::topology::{Pool, Topology};
+
+/// From the environment where it names any, otherwise from the command line.
+pub(super) fn decide(
+    server: &Server,
+    environment: &Environment,
+    working_directory: &Path,
+    warnings: &mut Vec<String>,
+) -> Vec<String> {
+    let Some(variable) = environment.first_of(&["ARGS", "VOLUMES", "ENDPOINTS"]) else {
+        return server.drives.clone();
+    };
+    let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+    let (meant, literal) = (words(variable.value), words(environment.literal(&variable)));
+    if !server.drives.is_empty() && server.drives != meant && server.drives != literal {
+        warnings.push(format!(
+            "{} is set and wins over the directories on the command line",
+            variable.name
+        ));
+    }
+    // The first release made directories of quotes and comments. What it stored there is not left behind.
+    let is_in_use = |word: &String| !meant.contains(word) && names_a_drive(word, working_directory);
+    if literal.iter().any(is_in_use) { literal } else { meant }
+}
+
+fn names_a_drive(word: &str, working_directory: &Path) -> bool {
+    let paths = Pattern::parse(word).map(|pattern| pattern.expand()).unwrap_or_default();
+    let mut paths = paths.iter().map(String::as_str).chain([word]);
+    paths.any(|path| working_directory.join(path).join(DATA_FILE).exists())
+}
+
+pub(super) fn doubts(arguments: &[String], topology: &Topology) -> impl Iterator<Item = Doubt> {
+    let name = arguments.iter().find_map(|argument| odd_name(argument));
+    name.into_iter().chain(pool_for_each_node(topology))
+}
+
+fn odd_name(argument: &str) -> Option<Doubt> {
+    const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
+    let cause = if argument.trim() != argument {
+        "it begins or ends with a blank or a carriage return"
+    } else if argument.starts_with(QUOTES) || argument.ends_with(QUOTES) {
+        "a quote is part of its name"
+    } else if argument.starts_with('#') {
+        "it looks like the beginning of a comment"
+    } else if argument.starts_with(['–', '—']) {
+        "it looks like a flag whose two hyphens were made a dash"
+    } else {
+        return None;
+    };
+    let what = format!("is {argument:?} meant to be a drive?");
+    let question = Refusal::usage(what, cause, "correct it where the drives are named");
+    Some(Doubt { matter: Matter::Names, question })
+}
+
+/// What comes of one argument for each node, or of `node{1..4}` in a shell.
+fn pool_for_each_node(topology: &Topology) -> Option<Doubt> {
+    let is_on_one_node = |pool: &Pool| pool.drives.windows(2).all(|two| two[0].node == two[1].node);
+    if topology.nodes.len() < 2 || !topology.pools.iter().all(is_on_one_node) {
+        return None;
+    }
+    let question = Refusal::usage(
+        format!("are {} pools meant, each on one node?", topology.pools.len()),
+        "an object lies in one pool, so it is lost with its node; each argument with a range is a pool",
+        "for one pool over all nodes write one argument, with three dots: \
+         http://node{1...4}/mnt/drive{1...4}; or name every drive, without ranges. Pools cannot be \
+         joined later",
+    );
+    Some(Doubt { matter: Matter::Pools, question })
+}

@@ -1,0 +1,95 @@
+//! Whether a node serves HTTPS. Whoever has put certificates somewhere, or named a place for them, expects it: HTTP in
+//! its place would send data in the open.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::doubt::Matter;
+use crate::refusal::Refusal;
+use crate::tls::{AUTHORITIES, Authorities, Certificates};
+use crate::topology::Topology;
+use crate::topology::node_address::Scheme;
+
+/// Files of a directory that a message names.
+const NAMES_SHOWN: usize = 6;
+
+/// Those of the directory that is named, or else of MinIO's default one, if there are any.
+pub(super) fn find(
+    given: Option<&Path>,
+    home: Option<&PathBuf>,
+) -> Result<(Option<Certificates>, Authorities), Refusal> {
+    let default = || home.map(|home| home.join(".minio/certs"));
+    if let Some(directory) = given.filter(|directory| !directory.is_dir()) {
+        return Err(Refusal::usage(
+            format!("there are no certificates in {}", directory.display()),
+            "it is not a directory",
+            "name the directory that holds public.crt and private.key, or leave --certs-dir out",
+        ));
+    }
+    let directory = given.map(Path::to_path_buf).or_else(default);
+    let authorities = directory.as_deref().map_or_else(Authorities::default, Authorities::of);
+    let Some(found) = directory.as_deref().and_then(Certificates::find) else {
+        return Ok((None, authorities));
+    };
+    found.load().map(|_| (Some(found), authorities)).map_err(|error| {
+        Refusal::usage(
+            format!("{} cannot be used", error.file.display()),
+            error.cause,
+            error.remedy,
+        )
+    })
+}
+
+/// Clients and nodes speak to a node in the same way, so URLs and certificates say the same.
+pub(super) fn check_scheme(
+    topology: &Topology,
+    certificates: Option<&Certificates>,
+) -> Result<(), Refusal> {
+    let Some(node) = topology.nodes.first() else { return Ok(()) };
+    match (node.scheme, certificates) {
+        (Scheme::Http, None) | (Scheme::Https, Some(_)) => Ok(()),
+        (Scheme::Https, None) => Err(Refusal::usage(
+            "https is in the URLs, and this node cannot serve it",
+            "there is no certificate on this machine",
+            "put public.crt and private.key into a directory and name it with --certs-dir, or write \
+             http",
+        )),
+        (Scheme::Http, Some(_)) => Err(Refusal::usage(
+            "http is in the URLs, and this node serves https",
+            "there is a certificate on this machine",
+            "write https in every URL, or name a directory without certificates with --certs-dir",
+        )),
+    }
+}
+
+/// Of a directory that was named, and has no pair. One with nothing but authorities was named for those.
+pub(super) fn check_http_is_meant(
+    directory: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<(), Refusal> {
+    let what = format!("there are no public.crt and private.key in {}", directory.display());
+    let held = names(directory);
+    if held == [AUTHORITIES] && !names(&directory.join(AUTHORITIES)).is_empty() {
+        warnings.push(format!("{what}, only authorities to trust: HTTP is served, not HTTPS"));
+        return Ok(());
+    }
+    let held = match held.len() {
+        0 => "nothing".to_owned(),
+        1..=NAMES_SHOWN => held.join(", "),
+        _ => format!("{} and more", held[..NAMES_SHOWN].join(", ")),
+    };
+    Err(Matter::PlainHttp.unconfirmed(Refusal::usage(
+        what,
+        format!("--certs-dir asks for HTTPS, and the directory holds {held}"),
+        "put the certificate (fullchain.pem, tls.crt) there as public.crt and its key (privkey.pem, \
+         tls.key) as private.key; links will do",
+    )))
+}
+
+fn names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let mut names: Vec<String> = names.filter(|name| !name.starts_with('.')).collect();
+    names.sort_unstable();
+    names
+}

@@ -1,0 +1,141 @@
+//! What is meant by a value that has quotes, blanks or a comment around it.
+//!
+//! Values of the process need this as those of a file do: `docker --env-file` leaves quotes on, systemd comments, and a
+//! shell carriage returns. Any of that may be part of a secret, so a secret is never changed on a guess.
+
+const QUOTES: [(char, char); 2] = [('"', '"'), ('\'', '\'')];
+/// What word processors make of those.
+const CURLED_QUOTES: [(char, char); 3] = [('“', '”'), ('‘', '’'), ('„', '“')];
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct Read<'a> {
+    pub(super) text: &'a str,
+    /// What a secret has that is probably not meant to be part of it.
+    pub(super) oddity: Option<&'static str>,
+}
+
+pub(super) fn of_process<'a>(name: &str, written: &'a str) -> Read<'a> {
+    if is_secret(name) {
+        return Read { text: written, oddity: oddity(written) };
+    }
+    let written = written.trim();
+    let text = quoted(written, &QUOTES).or_else(|| quoted(written, &CURLED_QUOTES));
+    Read { text: text.unwrap_or_else(|| before_comment(name, written)).trim(), oddity: None }
+}
+
+/// Here quotes say where a value ends, that of a secret too.
+pub(super) fn of_file<'a>(name: &str, written: &'a str) -> Result<Read<'a>, &'static str> {
+    match quoted(written, &QUOTES) {
+        Some(text) if is_secret(name) => Ok(Read { text, oddity: None }),
+        None if written.starts_with(['"', '\'']) => match is_secret(name) {
+            true => Ok(Read { text: written, oddity: Some("has a quote that is not closed") }),
+            false => Err("a quote is opened, and not closed at the end of the value"),
+        },
+        _ => Ok(of_process(name, written)),
+    }
+}
+
+/// As the first release read a value of a file.
+pub(super) fn without_outer_quotes(written: &str) -> &str {
+    let within = |(open, close): &(char, char)| written.strip_prefix(*open)?.strip_suffix(*close);
+    QUOTES.iter().find_map(within).unwrap_or(written)
+}
+
+/// One that [`of_process`] cannot take off once systemd has read the line: that glues it to a value in quotes, and makes
+/// arguments of `OPTS`.
+pub(super) fn has_comment(name: &str, written: &str) -> bool {
+    match quoted(written, &QUOTES) {
+        Some(text) => text != without_outer_quotes(written),
+        None => name.ends_with("_OPTS") && before_comment(name, written) != written,
+    }
+}
+
+/// What stands between quotes that nothing follows but a comment.
+fn quoted<'a>(written: &'a str, quotes: &[(char, char)]) -> Option<&'a str> {
+    quotes.iter().find_map(|&(open, close)| {
+        let rest = written.strip_prefix(open)?;
+        let (end, _) = rest.match_indices(close).find(|(at, quote)| {
+            let behind = &rest[at + quote.len()..];
+            let is_apart = behind.starts_with(char::is_whitespace) || !behind.ends_with(close);
+            behind.is_empty() || (is_apart && behind.trim_start().starts_with('#'))
+        })?;
+        Some(&rest[..end])
+    })
+}
+
+/// A comment begins at a `#` with a blank beside it; where values have blanks themselves, with one on both sides.
+fn before_comment<'a>(name: &str, written: &'a str) -> &'a str {
+    let has_blanks =
+        ["_FILE", "_DIR", "_DN", "_FILTER", "_DISPLAY_NAME"].iter().any(|part| name.contains(part));
+    let comment = written.match_indices('#').find(|(at, _)| {
+        let before = written[..*at].ends_with(char::is_whitespace);
+        let behind = written[at + 1..].starts_with(char::is_whitespace);
+        if has_blanks { (before || *at == 0) && behind } else { before || behind }
+    });
+    comment.map_or(written, |(at, _)| &written[..at])
+}
+
+/// The name of the root user counts as one: keys are derived from it.
+fn is_secret(name: &str) -> bool {
+    let parts = ["ROOT_USER", "ACCESS_KEY", "PASSWORD", "SECRET", "AUTH_TOKEN"];
+    // A master key has a form, to which nothing around it belongs.
+    let has_form = name.ends_with("_FILE") || name.contains("_KMS_");
+    !has_form && parts.iter().any(|part| name.contains(part))
+}
+
+fn oddity(secret: &str) -> Option<&'static str> {
+    if secret.trim().is_empty() {
+        None
+    } else if secret.ends_with('\r') {
+        Some("ends with a carriage return, as lines do that were saved on Windows")
+    } else if secret.trim() != secret {
+        Some("begins or ends with a blank or a line break")
+    } else if quoted(secret, &QUOTES).or_else(|| quoted(secret, &CURLED_QUOTES)).is_some() {
+        Some("has quotes around it")
+    } else if before_comment("", secret) != secret {
+        Some("has what looks like a comment behind it")
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECRET: &str = "MINIO_ROOT_PASSWORD";
+
+    #[test]
+    fn what_stands_around_a_value_is_taken_off() {
+        for written in
+            ["eu\r", " eu\u{a0}", "\"eu\"", "'eu' # it's 'ours'", "“eu”", "eu #x", "eu# x"]
+        {
+            assert_eq!(of_process("MINIO_REGION", written).text, "eu", "{written}");
+            assert_eq!(of_file("MINIO_REGION", written.trim()).unwrap().text, "eu", "{written}");
+        }
+        for (name, written) in [("MINIO_VOLUMES", "/a#1"), ("MINIO_USERS_FILE", "/site #2/users")] {
+            assert_eq!(of_process(name, written).text, written);
+        }
+    }
+
+    #[test]
+    fn a_secret_is_doubted_and_never_changed() {
+        for written in ["secret\r", "secret ", "\"secret\"", "“secret”", "secret # mine"] {
+            let read = of_process(SECRET, written);
+            assert!(read.text == written && read.oddity.is_some(), "{read:?}");
+        }
+        for text in ["a good secret", "#a#b#", "it's", "\"half"] {
+            assert_eq!(of_process(SECRET, text), Read { text, oddity: None });
+        }
+    }
+
+    #[test]
+    fn in_a_file_quotes_leave_no_doubt() {
+        for (written, text) in [("' a # b ' # mine", " a # b "), (r##""a"#b""##, "a\"#b")] {
+            assert_eq!(of_file(SECRET, written), Ok(Read { text, oddity: None }));
+        }
+        for written in ["a # b", "\"half"] {
+            assert!(of_file(SECRET, written).unwrap().oddity.is_some(), "{written}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! What the program writes about itself: completion for shells, man pages, and the reference of its settings. All of it
+//! comes from the tables that the server goes by, so none can say anything else.
+
+use std::fmt::Write as _;
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use clap::{Arg, CommandFactory};
+use clap_complete::Shell;
+
+use crate::cli::{self, Cli};
+use crate::environment::VARIABLES;
+use crate::refusal::Refusal;
+use crate::settings::{Section, Setting, Subsystem, subsystems};
+
+const FLAGS: &str = "\
+# Settings
+
+<!-- Made by `basalt manual settings > docs/settings.md`; a test compares the two. -->
+
+A flag wins over its variable, and a variable over what `mc admin config set` has stored. Drives are the exception: those of the
+environment win over those of the command line. [install.md](install.md#environment-files) says how files of variables are read.
+
+## Flags of `basalt server`
+
+| flag | |
+|---|---|
+";
+
+const ENVIRONMENT: &str = "
+## Environment
+
+Each is read as `BASALT_NAME` and as `MINIO_NAME`; the first wins. A value behind a last colon is the default. The log names
+variables that are set and have no effect.
+
+| variable | |
+|---|---|
+";
+
+const STORED: &str = "
+## Settings that change while it runs
+
+`mc admin config set ALIAS SUBSYSTEM KEY=VALUE` stores them for all nodes ([operations.md](operations.md#settings)).
+";
+
+pub fn print_completion(shell: Shell) {
+    // Without the flags that have no effect, which would be offered though they are hidden.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "basalt", &mut script);
+    print(&script);
+}
+
+pub fn print_version() {
+    print(cli::command().render_version().as_bytes());
+}
+
+pub fn print_settings() {
+    print(settings().as_bytes());
+}
+
+pub fn write_pages(directory: &Path) -> Result<(), Refusal> {
+    clap_mangen::generate_to(cli::command(), directory).map_err(|error| {
+        let what = format!("no man pages can be written into {}", directory.display());
+        Refusal::machine(what, error.to_string(), "name a directory that this user may write to")
+    })
+}
+
+fn print(text: &[u8]) {
+    // A reader that wants no more (`| head`) is no failure.
+    let _ = io::stdout().lock().write_all(text);
+}
+
+fn settings() -> String {
+    let mut command = cli::command();
+    command.build();
+    let server = command.find_subcommand("server").expect("it is declared");
+    let (hidden, shown): (Vec<_>, Vec<_>) = server.get_arguments().partition(|of| of.is_hide_set());
+    let mut page = FLAGS.to_owned();
+    page.extend(shown.into_iter().filter(|flag| flag.get_id() != "help").map(flag_row));
+    let hidden = hidden.into_iter().filter_map(Arg::get_long).map(|name| format!("--{name}"));
+    page += &sentence("Flags of MinIO that are accepted and have no effect", hidden);
+    page += ENVIRONMENT;
+    page.extend(VARIABLES.iter().map(|(name, meaning)| row(&[&code(name), meaning])));
+    page += STORED;
+    page.extend(subsystems().iter().map(section));
+    page
+}
+
+fn flag_row(flag: &Arg) -> String {
+    let mut help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+    let words: Vec<_> = flag.get_possible_values().iter().map(|of| code(of.get_name())).collect();
+    if !words.is_empty() {
+        let _ = write!(help, ": {}", words.join(", "));
+    }
+    row(&[&code(&flag.to_string()), &help])
+}
+
+fn section(subsystem: &'static Subsystem) -> String {
+    let Subsystem { name, description, settings } = subsystem;
+    let mut text = format!("\n### `{name}`: {description}\n");
+    if subsystem.has_targets() {
+        let _ = writeln!(text, "\nSeveral are `{name}:NAME`, and their variables end in `_NAME`.");
+    }
+    let (here, others): (Vec<&Setting>, Vec<_>) = settings.iter().partition(|one| one.has_effect());
+    if !here.is_empty() {
+        text += "\n| key | variable | default | |\n|---|---|---|---|\n";
+    }
+    for one in here {
+        let variable = Section { subsystem, target: "" }.variable(one);
+        text += &row(&[&code(one.key), &code(&variable), &code(one.usual), one.description]);
+    }
+    let (fixed, idle): (Vec<&Setting>, Vec<_>) = others.into_iter().partition(|one| one.is_fixed());
+    text += &sentence("Accepted without effect", idle.iter().map(|one| one.key.to_owned()));
+    let fixed = fixed.iter().map(|one| format!("{}={}", one.key, one.usual));
+    text + &sentence("No other value is possible", fixed)
+}
+
+fn sentence(about: &str, names: impl Iterator<Item = String>) -> String {
+    let names: Vec<String> = names.map(|name| code(&name)).collect();
+    if names.is_empty() { String::new() } else { format!("\n{about}: {}.\n", names.join(", ")) }
+}
+
+fn row(cells: &[&str]) -> String {
+    format!("| {} |\n", cells.join(" | "))
+}
+
+fn code(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!("`{text}`") }
+}

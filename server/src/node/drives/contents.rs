@@ -1,0 +1,141 @@
+//! What a directory holds, and whether this user may use it.
+//!
+//! A directory with a data file is a drive whatever else stands in it, and no remedy here is to empty one.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
+use rustix::process::{getegid, geteuid};
+
+use super::{DATA_FILE, Fault, GIVEN_UP_FILE, State, unreadable};
+use crate::banner::quoted;
+use crate::node::{mounts, notice};
+
+/// Made by mkfs in the root of an ext4 file system.
+const LOST_AND_FOUND: &str = "lost+found";
+const MINIO_DIRECTORY: &str = ".minio.sys";
+
+pub(super) struct Contents<'a> {
+    directory: &'a Path,
+    has_data: bool,
+    /// Names that are not ours, in order.
+    strays: Vec<String>,
+}
+
+impl<'a> Contents<'a> {
+    pub(super) fn of(directory: &'a Path) -> Result<Self, Fault> {
+        let unreadable = |error| unreadable(directory, &error);
+        let mut contents = Self { directory, has_data: false, strays: Vec::new() };
+        for entry in fs::read_dir(directory).map_err(unreadable)? {
+            let entry = entry.map_err(unreadable)?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let kind = entry.file_type().map_err(unreadable)?;
+            match name.as_str() {
+                DATA_FILE if kind.is_file() => contents.has_data = true,
+                GIVEN_UP_FILE | notice::FILE if kind.is_file() => {}
+                LOST_AND_FOUND => {}
+                _ => contents.strays.push(name),
+            }
+        }
+        contents.strays.sort_unstable();
+        Ok(contents)
+    }
+
+    /// For somebody who is to write there.
+    pub(super) fn state(&self) -> Result<State, Fault> {
+        self.state_for(Access::READ_OK | Access::WRITE_OK)
+    }
+
+    pub(super) fn state_for(&self, access: Access) -> Result<State, Fault> {
+        if self.has_data {
+            self.check_access(&self.directory.join(DATA_FILE), access)?;
+            return Ok(State::Ours);
+        }
+        if let Some(fault) = self.foreign() {
+            return Err(fault);
+        }
+        if let Some(missing) = mounts::missing(self.directory) {
+            return Err(Fault::new(missing.to_string(), missing.remedy()));
+        }
+        self.check_access(self.directory, access)?;
+        Ok(State::Blank)
+    }
+
+    /// Of what stands beside a data file.
+    pub(super) fn warning(&self) -> Option<String> {
+        let (directory, strays) = (self.directory.display(), self.named_strays()?);
+        Some(format!("{directory} holds {strays} beside {DATA_FILE}: not ours, and left alone"))
+    }
+
+    fn foreign(&self) -> Option<Fault> {
+        let holds = |name| self.strays.iter().any(|stray| stray == name);
+        Some(if holds(DATA_FILE) {
+            Fault::new(
+                format!("its {DATA_FILE:?} is a link or a directory, and not a file"),
+                "name the directory in which the file itself stands",
+            )
+        } else if holds(MINIO_DIRECTORY) {
+            Fault::new(
+                format!("it holds a MinIO drive ({MINIO_DIRECTORY}), which is not touched"),
+                "start on empty directories and copy the objects over: docs/migration.md says how",
+            )
+        } else if let Some(below) = self.drive_below() {
+            Fault::new(
+                format!("it is no drive itself, but {below:?} in it is one"),
+                "name the directories of the drives, as at their first start",
+            )
+        } else {
+            Fault::new(
+                format!("it holds {}, which is not ours", self.named_strays()?),
+                "name an empty directory, or move what this one holds elsewhere",
+            )
+        })
+    }
+
+    fn drive_below(&self) -> Option<&String> {
+        self.strays.iter().find(|name| self.directory.join(name).join(DATA_FILE).is_file())
+    }
+
+    fn named_strays(&self) -> Option<String> {
+        match &self.strays[..] {
+            [] => None,
+            [only] => Some(format!("{only:?}")),
+            [first, more @ ..] => Some(format!("{first:?} and {} more", more.len())),
+        }
+    }
+
+    /// Other errors are told by whoever opens it.
+    fn check_access(&self, path: &Path, access: Access) -> Result<(), Fault> {
+        if accessat(CWD, path, access, AtFlags::EACCESS) != Err(Errno::ACCESS) {
+            return Ok(());
+        }
+        let whose = fs::metadata(path).map_or_else(
+            |_| String::new(),
+            |found| {
+                format!(", which is user {}'s with mode {:04o}", found.uid(), found.mode() & 0o777)
+            },
+        );
+        let cause = format!("user {} may not use {}{whose}", geteuid().as_raw(), path.display());
+        Err(Fault::new(cause, handing_over(self.directory)))
+    }
+}
+
+/// The remedy for a place that is somebody else's. Numbers hold outside a container too, where names do not.
+pub(super) fn handing_over(path: &Path) -> String {
+    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    let shown = quoted(&path.to_string_lossy());
+    match fs::metadata(path) {
+        Ok(found) if found.uid() == user && found.mode() & 0o700 != 0o700 => {
+            format!("let its owner use it: chmod -R u+rwX {shown}")
+        }
+        Ok(_) => {
+            format!("if the server is to run as this user: chown -R {user}:{group} {shown}")
+        }
+        Err(_) => format!(
+            "let user {user} pass the directories above it, by chown or chmod; namei -l {shown} shows them"
+        ),
+    }
+}

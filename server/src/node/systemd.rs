@@ -1,0 +1,118 @@
+//! What systemd is told, by the datagrams of sd_notify(3). Without `NOTIFY_SOCKET` nothing is done.
+//!
+//! A core sends them, so sending never waits. The watchdog is fed only when every core has answered, and whatever the
+//! drives do: a restart mends a core that hangs, and no drive.
+
+use std::env;
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use basalt_engine::seam::Clock;
+
+use super::Ended;
+use super::gather::{Gathering, Question};
+use super::overview::{Overview, SetState};
+
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const FIRST_LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Made at the start and kept: later, clients may have taken all descriptors.
+static SOCKET: LazyLock<Option<(UnixDatagram, SocketAddr)>> = LazyLock::new(|| {
+    open().unwrap_or_else(|error| {
+        tracing::warn!(%error, "NOTIFY_SOCKET cannot be used: systemd is told nothing");
+        None
+    })
+});
+
+fn open() -> io::Result<Option<(UnixDatagram, SocketAddr)>> {
+    let Some(name) = env::var_os("NOTIFY_SOCKET") else { return Ok(None) };
+    let address = match name.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(name)?,
+    };
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(true)?;
+    Ok(Some((socket, address)))
+}
+
+/// Whether it was taken.
+fn send(message: &str) -> bool {
+    let Some((socket, address)) = &*SOCKET else { return false };
+    let sent = socket.send_to_addr(message.as_bytes(), address);
+    sent.inspect_err(|error| tracing::debug!(%error, "systemd was not told")).is_ok()
+}
+
+/// The line that `systemctl status` shows.
+pub fn tell_status(status: &str) {
+    send(&format!("STATUS={}\n", status.replace('\n', " ")));
+}
+
+pub(super) fn tell_end(ended: Ended) {
+    send(match ended {
+        Ended::ForGood => "STOPPING=1\nSTATUS=stopping: requests under way are finished\n",
+        // The next start may wait for peers for any time; it sets the watchdog again.
+        Ended::ToStart => "RELOADING=1\nWATCHDOG_USEC=0\nSTATUS=restarting\n",
+    });
+}
+
+/// Says that the node is ready once it knows its drives and all cores serve, and from then on how it is.
+pub(super) async fn tell_forever(gathering: Gathering, overview: Overview) {
+    if SOCKET.is_none() {
+        return std::future::pending().await;
+    }
+    let (runtime, watchdog) = (gathering.runtime(), watchdog());
+    let interval = watchdog.map_or(LOOK_INTERVAL, |limit| LOOK_INTERVAL.min(limit / 4));
+    while overview.look(<[SetState]>::is_empty) {
+        runtime.sleep(FIRST_LOOK_INTERVAL).await;
+    }
+    let mut told = None;
+    loop {
+        if gathering.ask_all(Question::Pulse).await.is_some() {
+            let status = overview.look(status);
+            let message = news(told.as_deref(), &status, watchdog);
+            if !message.is_empty() && send(&message) {
+                told = Some(status);
+            }
+        }
+        runtime.sleep(interval).await;
+    }
+}
+
+/// How long systemd waits for a sign of life of this process.
+fn watchdog() -> Option<Duration> {
+    let number = |name| env::var(name).ok()?.parse::<u64>().ok();
+    let is_ours = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
+    number("WATCHDOG_USEC").filter(|micros| is_ours && *micros > 0).map(Duration::from_micros)
+}
+
+fn news(told: Option<&str>, status: &str, watchdog: Option<Duration>) -> String {
+    let mut message = String::new();
+    if told.is_none() {
+        message += "READY=1\n";
+        message.extend(watchdog.map(|limit| format!("WATCHDOG_USEC={}\n", limit.as_micros())));
+    }
+    if told != Some(status) {
+        message += &format!("STATUS={status}\n");
+    }
+    message.extend(watchdog.map(|_| "WATCHDOG=1\n"));
+    message
+}
+
+fn status(sets: &[SetState]) -> String {
+    let sum = |number: fn(&SetState) -> usize| sets.iter().map(number).sum::<usize>();
+    let (online, drives) = (sum(|set| set.drives.len()), sum(|set| set.quorums.drives));
+    let trouble = if sum(|set| set.lack().to_read) > 0 {
+        "; too few to read all objects"
+    } else if sum(|set| set.lack().to_write) > 0 {
+        "; too few to write"
+    } else if sum(|set| set.lack().healing) > 0 {
+        "; new ones are being filled"
+    } else {
+        ""
+    };
+    format!("serving: {online} of {drives} drives online{trouble}")
+}
