@@ -93,7 +93,7 @@ fn steps() -> Result<Vec<Step>> {
             format!("test --release --package {SYSTEM_TESTS} --test {target} -- --nocapture");
         steps.push(Step::new(&target, &arguments));
     }
-    let tool = "run --release --quiet --package xtask --";
+    let tool = "run --release --quiet --package xtask --example xtask --";
     steps.push(Step::new("fuzz", &format!("{tool} fuzz --inputs 30000 --seed 2 --unoptimised")));
     steps.push(Step::new("clients", &format!("{tool} clients --short")));
     steps.push(Step::new("chaos", &format!("{tool} chaos --short")));
@@ -101,6 +101,10 @@ fn steps() -> Result<Vec<Step>> {
     match crate::upgrade::released::hindrance() {
         Some(hindrance) => println!("SKIPPED: the upgrade from the first release. {hindrance}"),
         None => steps.push(Step::new("upgrade", &format!("{tool} upgrade"))),
+    }
+    match crate::package::hindrance() {
+        Some(hindrance) => println!("SKIPPED: the packages. {hindrance}"),
+        None => steps.push(Step::new("package", &format!("{tool} package --reuse --test"))),
     }
     Ok(steps)
 }

@@ -1,4 +1,4 @@
-//! The one tool of the project: `cargo xtask ci | clients | chaos | upgrade | fuzz | sim | images | bench`.
+//! The one tool of the project: `cargo xtask ci | clients | chaos | upgrade | fuzz | sim | images | bench | package`.
 //!
 //! It drives the server from outside only: command line, S3, health endpoints, log lines, signals.
 //! So it depends on none of the project's crates, and judges any server of the same command line.
@@ -18,6 +18,7 @@ mod command;
 mod fleet;
 mod fuzz;
 mod images;
+mod package;
 mod proc;
 mod random;
 mod s3;
@@ -55,6 +56,8 @@ enum Task {
     Images(images::Options),
     /// Measure throughput, latency and the server's CPU beside what the volume can do
     Bench(bench::Options),
+    /// Make the Debian package, the rpm and archives, with checksums and the list of dependencies
+    Package(package::Options),
 }
 
 fn main() -> ExitCode {
@@ -67,6 +70,7 @@ fn main() -> ExitCode {
         Task::Sim(options) => sim::run(&options),
         Task::Images(options) => images::run(&options),
         Task::Bench(options) => bench::run(&options),
+        Task::Package(options) => package::run(&options),
     };
     match outcome {
         Ok(verdict) if verdict.is_success() => ExitCode::SUCCESS,

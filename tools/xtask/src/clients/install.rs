@@ -234,7 +234,7 @@ fn install_node(folder: &Path, package: &str, script: &str) -> Result<Installed>
 fn install_cargo(folder: &Path, package: &str) -> Result<Installed> {
     let (source, target) = (sources().join(package), folder.join(package));
     let mut build = command::cargo();
-    build.args(["build", "--quiet", "--release", "--locked", "--manifest-path"]);
+    build.args(["build", "--quiet", "--release", "--locked", "--examples", "--manifest-path"]);
     build.arg(source.join("Cargo.toml")).arg("--target-dir").arg(&target);
     println!("building the client of {package}");
     command::output(&mut build, LIMIT)?;
@@ -242,7 +242,7 @@ fn install_cargo(folder: &Path, package: &str) -> Result<Installed> {
     let line = manifest.lines().find(|line| line.starts_with(&format!("{package} = ")));
     let version = line.and_then(|line| line.split('"').nth(1)).context("the version's pin")?;
     Ok(Installed::Ready(Program {
-        path: target.join("release").join(format!("use_{package}")),
+        path: target.join("release/examples").join(format!("use_{package}")),
         arguments: Vec::new(),
         version: version.trim_start_matches('=').to_owned(),
     }))

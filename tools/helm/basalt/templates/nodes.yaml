@@ -1,0 +1,99 @@
+{{- $secret := required "existingSecret has to name a Secret with rootUser and rootPassword" .Values.existingSecret }}
+{{- $drives := until (int .Values.drivesPerNode) }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "basalt.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ .Release.Name }}-nodes
+  replicas: {{ .Values.nodes }}
+  # A first start needs all nodes at once.
+  podManagementPolicy: Parallel
+  minReadySeconds: 30
+  selector:
+    matchLabels: {{- include "basalt.labels" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "basalt.labels" . | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      # They would be variables that begin with BASALT_.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 120
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- if .Values.oneNodePerMachine }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "basalt.labels" . | nindent 18 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {{ toJson .Values.seccompProfile }}
+      containers:
+        - name: basalt
+          image: {{ required "image has to name the image that you have built" .Values.image | quote }}
+          args:
+            - server
+            - --console-address=:9001
+            {{- if .Values.tlsSecret }}
+            - --certs-dir=/certs
+            {{- end }}
+            - {{ include "basalt.drives" . | quote }}
+          env:
+            - name: BASALT_ROOT_USER
+              valueFrom:
+                secretKeyRef: {name: {{ quote $secret }}, key: rootUser}
+            - name: BASALT_ROOT_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: {{ quote $secret }}, key: rootPassword}
+            {{- range $name, $value := .Values.environment }}
+            - {name: {{ $name }}, value: {{ quote $value }}}
+            {{- end }}
+          ports:
+            - {name: s3, containerPort: 9000}
+            - {name: console, containerPort: 9001}
+          # No probe of liveness: a node that waits for its peers answers 503, and a restart would not bring them.
+          readinessProbe:
+            httpGet: {path: /minio/health/ready, port: s3, scheme: {{ include "basalt.scheme" . | upper }}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            {{- range $drives }}
+            - {name: drive-{{ . }}, mountPath: /drives/{{ . }}}
+            {{- end }}
+      {{- with .Values.tlsSecret }}
+            - {name: certs, mountPath: /certs, readOnly: true}
+      volumes:
+        - name: certs
+          secret:
+            secretName: {{ quote . }}
+            items:
+              - {key: tls.crt, path: public.crt}
+              - {key: tls.key, path: private.key}
+              - {key: ca.crt, path: CAs/ca.crt}
+      {{- end }}
+  volumeClaimTemplates:
+    {{- range $drives }}
+    - metadata:
+        name: drive-{{ . }}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $.Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ $.Values.storage.size }}}
+    {{- end }}

@@ -1,0 +1,23 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "basalt.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "basalt.labels" . | nindent 4 }}
+  ports:
+    - {name: s3, port: 9000}
+    - {name: console, port: 9001}
+---
+# The names by which nodes find each other, before any is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-nodes
+  labels: {{- include "basalt.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "basalt.labels" . | nindent 4 }}
+  ports:
+    - {name: s3, port: 9000}

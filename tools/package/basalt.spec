@@ -1,0 +1,62 @@
+# Packs the files that `cargo xtask package` has laid out, as they are, and the same way each time.
+%global __os_install_post %{nil}
+%global debug_package %{nil}
+%global _build_id_links none
+%global _buildhost basalt
+%global _binary_payload w6.gzdio
+%global use_source_date_epoch_as_buildtime 1
+%global clamp_mtime_to_source_date_epoch 1
+
+Name: basalt
+Version: %{basalt_version}
+Release: 1
+Summary: S3-compatible, erasure-coded object store
+License: Apache-2.0
+Requires(pre): /usr/sbin/useradd
+Recommends: ca-certificates
+Provides: user(basalt) group(basalt)
+
+%description
+One program without external services, for one node or several. It takes
+MinIO's command line, environment file and clients.
+
+%install
+cp -a "%{basalt_tree}/." "%{buildroot}"
+cd "%{buildroot}"
+mv usr/share/zsh/vendor-completions usr/share/zsh/site-functions
+mkdir -p etc/basalt/certs var/lib/basalt
+find . -exec touch --date="@$SOURCE_DATE_EPOCH" {} +
+
+%pre
+getent group basalt >/dev/null || groupadd --system basalt
+getent passwd basalt >/dev/null ||
+  useradd --system --gid basalt --home-dir /var/lib/basalt --shell /sbin/nologin basalt
+
+%post
+# Starts nothing: a first start fixes the drives, and nodes are upgraded one at a time.
+if [ -d /run/systemd/system ]; then
+  systemctl daemon-reload
+fi
+
+%preun
+if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
+  systemctl disable --now basalt.service
+fi
+
+%postun
+if [ -d /run/systemd/system ]; then
+  systemctl daemon-reload
+fi
+
+%files
+%config(noreplace) /etc/default/basalt
+%dir %attr(755, root, root) /etc/basalt
+%dir %attr(750, root, basalt) /etc/basalt/certs
+%dir %attr(750, basalt, basalt) /var/lib/basalt
+/usr/bin/basalt
+/usr/lib/systemd/system/basalt.service
+/usr/share/bash-completion/completions/basalt
+/usr/share/fish/vendor_completions.d/basalt.fish
+/usr/share/zsh/site-functions/_basalt
+%doc /usr/share/doc/basalt
+%doc /usr/share/man/man1/*

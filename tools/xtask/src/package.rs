@@ -1,0 +1,183 @@
+//! `cargo xtask package`: all that a release consists of, in `target/package`.
+//!
+//! The same commit and program give the same bytes: every time is the commit's, every owner root, every order that of
+//! names, and no path or name of the machine gets in.
+
+mod dependencies;
+mod formats;
+mod tree;
+mod trial;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+
+use crate::verdict::Verdict;
+use crate::{command, server};
+use dependencies::Dependencies;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const CHECKSUMS: &str = "SHA256SUMS";
+const LIMIT: Duration = Duration::from_secs(30 * 60);
+
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Pack this program, in place of one that is built for the release
+    #[arg(long, value_name = "PROGRAM")]
+    server: Option<PathBuf>,
+    /// Pack the program that the other tasks build and test
+    #[arg(long, conflicts_with = "server")]
+    reuse: bool,
+    /// Pack twice and compare; as root, also install and use the packages in a new Debian
+    #[arg(long)]
+    test: bool,
+}
+
+/// What packages are made of.
+struct Release {
+    program: PathBuf,
+    /// Seconds since 1970.
+    date: String,
+    dependencies: Dependencies,
+}
+
+pub(crate) fn run(options: &Options) -> Result<Verdict> {
+    if let Some(hindrance) = hindrance() {
+        anyhow::bail!(hindrance);
+    }
+    let date = match std::env::var("SOURCE_DATE_EPOCH") {
+        Ok(date) => date,
+        Err(_) => said(git().args(["log", "-1", "--format=%ct"]))?,
+    };
+    let program = match options.server.is_some() || options.reuse {
+        true => server::program(options.server.as_deref())?,
+        false => build(&date)?,
+    };
+    let release = Release { program, date, dependencies: Dependencies::find()? };
+    let folder = command::target().join("package");
+    if folder.exists() {
+        fs::remove_dir_all(&folder).context("removing former packages")?;
+    }
+    fs::create_dir_all(&folder)?;
+    let checksums = pack(&release, &folder)?;
+    println!("{}:\n{checksums}", folder.display());
+    let mut verdict = Verdict::of(true);
+    if options.test {
+        verdict.check("packed again, all is the same", pack_again(&release, &checksums));
+        verdict += trial::run(&folder)?;
+        println!("{verdict}");
+    }
+    Ok(verdict)
+}
+
+/// Why nothing can be packed here.
+pub(crate) fn hindrance() -> Option<String> {
+    lacking(&[("dpkg-deb", "dpkg"), ("rpmbuild", "rpm"), ("strip", "binutils")]).or_else(|| {
+        let error = said(git().args(["rev-parse", "HEAD"])).err()?;
+        Some(format!("Packages are made of a checkout of git: {error}"))
+    })
+}
+
+/// Of programs, each with Debian's package of it.
+fn lacking(programs: &[(&str, &str)]) -> Option<String> {
+    let (program, package) = programs.iter().find(|of| command::find_program(of.0).is_none())?;
+    Some(format!("There is no {program}: install the package {package}"))
+}
+
+/// Apart from other builds: their programs hold the paths of their sources, and the allocator the time.
+fn build(date: &str) -> Result<PathBuf> {
+    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
+    let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo")));
+    let places = [(home.context("cargo's home")?, "/cargo"), (command::repository(), "/basalt")];
+    let flags = |flag| places.each_ref().map(|(of, to)| format!("{flag}={}={to}", of.display()));
+    let folder = command::target().join("package-build");
+    let mut build = command::cargo();
+    build.args(["build", "--release", "--locked", "--package", "basalt-server", "--target-dir"]);
+    build.arg(&folder).env("SOURCE_DATE_EPOCH", date).env("CARGO_PROFILE_RELEASE_DEBUG", "false");
+    build.env("CARGO_ENCODED_RUSTFLAGS", flags("--remap-path-prefix").join("\x1f"));
+    build.env("CFLAGS", flags("-ffile-prefix-map").join(" "));
+    ensure!(build.status().context("starting cargo")?.success(), "the server was not built");
+    Ok(folder.join("release/basalt"))
+}
+
+/// Fills an empty folder; returns the checksums.
+fn pack(release: &Release, folder: &Path) -> Result<String> {
+    let scratch = tempfile::tempdir_in(command::target())?;
+    let tree = scratch.path().join("tree");
+    tree::lay_out(release, &tree)?;
+    formats::archive(release, &tree, folder)?;
+    formats::rpm(release, &tree, &scratch.path().join("rpm"), folder)?;
+    formats::debian(release, &tree, folder)?;
+    formats::source(folder)?;
+    fs::write(folder.join(format!("basalt-{VERSION}.cdx.json")), release.dependencies.bill())?;
+    let checksums = said(Command::new("sha256sum").current_dir(folder).args(files(folder)?))?;
+    fs::write(folder.join(CHECKSUMS), format!("{checksums}\n"))?;
+    Ok(checksums)
+}
+
+fn pack_again(release: &Release, checksums: &str) -> Result<String> {
+    let again = pack(release, tempfile::tempdir_in(command::target())?.path())?;
+    ensure!(again == checksums, "now they are\n{again}");
+    Ok(String::new())
+}
+
+/// All below a folder, by their paths from there, in order.
+fn files(folder: &Path) -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {
+        let entry = entry?;
+        let name = PathBuf::from(entry.file_name());
+        match entry.file_type()?.is_dir() {
+            true => found.extend(files(&entry.path())?.iter().map(|below| name.join(below))),
+            false => found.push(name),
+        }
+    }
+    found.sort_unstable();
+    Ok(found)
+}
+
+/// The unit, the scripts and the descriptions of the packages.
+fn sources() -> PathBuf {
+    command::repository().join("tools/package")
+}
+
+fn git() -> Command {
+    let mut git = Command::new("git");
+    git.current_dir(command::repository());
+    git
+}
+
+fn said(command: &mut Command) -> Result<String> {
+    Ok(String::from_utf8_lossy(&command::output(command, LIMIT)?).trim_end().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Cargo looks at every manifest of a repository, and asks which is meant where several have programs. So
+    /// the project's tools are declared as examples.
+    #[test]
+    fn cargo_install_finds_one_package_with_a_program() {
+        let mut find = Command::new("find");
+        find.current_dir(command::repository());
+        find.args(["-name", "target", "-prune", "-o", "-name", "Cargo.toml", "-print"]);
+        let mut found = BTreeSet::new();
+        for manifest in said(&mut find).unwrap().lines() {
+            let ask = ["metadata", "--no-deps", "--format-version=1", "--manifest-path", manifest];
+            let told: serde_json::Value =
+                said(command::cargo().args(ask)).unwrap().parse().unwrap();
+            let packages = told["packages"].as_array().unwrap().iter();
+            let targets = packages.flat_map(|package| package["targets"].as_array().unwrap());
+            let programs = targets.filter(|target| target["kind"][0] == "bin");
+            found.extend(programs.map(|target| target["name"].as_str().unwrap().to_owned()));
+        }
+        assert_eq!(Vec::from_iter(found), ["basalt"]);
+    }
+}
