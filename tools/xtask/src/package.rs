@@ -167,7 +167,9 @@ mod tests {
     fn cargo_install_finds_one_package_with_a_program() {
         let mut find = Command::new("find");
         find.current_dir(command::repository());
-        find.args(["-name", "target", "-prune", "-o", "-name", "Cargo.toml", "-print"]);
+        find.args(
+            "( -name target -o -name node_modules ) -prune -o -name Cargo.toml -print".split(' '),
+        );
         let mut found = BTreeSet::new();
         for manifest in said(&mut find).unwrap().lines() {
             let ask = ["metadata", "--no-deps", "--format-version=1", "--manifest-path", manifest];
