@@ -3,8 +3,8 @@
 //!
 //! Rebuilding costs processor time, and others' reads where everything is busy. So a drive is compared with its peers of
 //! the same moment, and *lags* only when it was far behind them several times in a row, each time about something that
-//! began after the time before: one stall is one strike, however many waited for it. A drive that lags is still sent one
-//! read at a time, for which nobody waits, and the first that it answers like its peers ends that.
+//! began after the time before: one stall is one strike, however many waited for it. A drive that lags is still sent a
+//! few reads, for which nobody waits, and the first that it answers like its peers ends that.
 //!
 //! Nothing here is needed for correctness: whoever lags is asked where others do not suffice.
 
@@ -22,7 +22,9 @@ const LATE_MIN: Duration = Duration::from_millis(1);
 /// With each answer, one part in so many of the longest is forgotten.
 const REMEMBERED: u32 = 256;
 const STRIKES: u8 = 3;
-/// A drive that owes answers is tried again after this: they may have been lost.
+/// Reads that a drive which lags is given at a time: it may be only one of them that is stuck.
+const TRIED_AT_ONCE: u32 = 2;
+/// A drive that owes as many is tried again after this: they may have been lost.
 const TRY_AGAIN: Duration = Duration::from_secs(16);
 
 /// What is known of a set from earlier on, and from other work than reading ([`crate::pace`]).
@@ -128,7 +130,7 @@ impl Lag {
 
     /// The drives that are given a read now, whether or not they lag.
     pub fn to_try(&self, now: Moment) -> DriveSet {
-        self.those(|reads| reads.owed == 0 || now.since(reads.asked) >= TRY_AGAIN)
+        self.those(|reads| reads.owed < TRIED_AT_ONCE || now.since(reads.asked) >= TRY_AGAIN)
     }
 
     fn those(&self, are: impl Fn(&Reads) -> bool) -> DriveSet {
@@ -198,6 +200,8 @@ mod tests {
         lag.asked(hung, at(0));
         (0..3).for_each(|time| lag.waited(hung, at(5 * time), REPUTE, at(5 * time + 5)));
         assert_eq!((lag.lagging(), lag.failing()), (hung, DriveSet::EMPTY));
-        assert!(!lag.to_try(at(15_000)).contains(LAST) && lag.to_try(at(16_000)).contains(LAST));
+        assert!(lag.to_try(at(15)).contains(LAST));
+        lag.asked(hung, at(15));
+        assert!(!lag.to_try(at(16_000)).contains(LAST) && lag.to_try(at(16_015)).contains(LAST));
     }
 }

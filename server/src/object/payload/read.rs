@@ -322,7 +322,10 @@ impl<M: Mailbox, R: Runtime> PayloadReader<M, R> {
                 None => {
                     self.store.note_waited(&reading.asked, since);
                     let late_after = self.store.late_after(&reading.asked);
-                    if now.since(began) >= late_after.clamp(LAST_RESORT, STEP_DEADLINE) {
+                    // One read may be stuck while its drive answers all others.
+                    if now.since(began)
+                        >= (late_after * LONGER * LONGER).clamp(LAST_RESORT, STEP_DEADLINE)
+                    {
                         overdue |= coming;
                     }
                     (since, patience) = (now, late_after.max(patience.saturating_mul(LONGER)));
