@@ -80,21 +80,29 @@ fn a_healthy_set_is_not_decoded_however_busy_it_is() {
             latency: latency.clone(),
             ..Setting::default()
         };
-        let windows = tell(7, setting, async move |story: &Story| {
+        let (learnt, windows) = tell(7, setting, async move |story: &Story| {
             let (world, store) = (&story.world, story.store());
             puts(world, &store, "large", LARGE_BYTES, 32).await;
             story.pass(Duration::from_secs(60)).await;
-            for times in [1, 30, 1, 5].into_iter().cycle().take(128 / readers) {
-                for place in &story.machine.places[0] {
-                    place.disk().expect("it was formatted").set_latency(latency.times(times));
+            let pass = async || {
+                for times in [1, 30, 1, 5] {
+                    for place in &story.machine.places[0] {
+                        place.disk().expect("it was formatted").set_latency(latency.times(times));
+                    }
+                    join_all((0..readers).map(|_| gets(world, &store, "large", 32))).await;
                 }
-                join_all((0..readers).map(|_| gets(world, &store, "large", 32))).await;
+            };
+            // Until most drives have had such a read, it cannot be told from a drive that hangs.
+            pass().await;
+            let learnt = store.windows();
+            for _ in 0..32 / readers {
+                pass().await;
             }
-            store.windows()
+            (learnt, store.windows())
         });
-        println!("{readers} readers: {windows:?}");
-        assert_eq!((windows.read, windows.rebuilt_missing), (4096, 0));
-        assert!(windows.rebuilt_slow * 1000 < windows.read, "{windows:?}");
+        println!("{readers} readers: {windows:?}, of which at first {learnt:?}");
+        assert_eq!((windows.read - learnt.read, windows.rebuilt_missing), (4096, 0));
+        assert!((windows.rebuilt_slow - learnt.rebuilt_slow) * 1000 < 4096, "{windows:?}");
     }
 }
 
