@@ -19,8 +19,9 @@ use smallvec::SmallVec;
 /// least `LATE_MIN`. One that takes half of that is like theirs.
 const LATE_FACTOR: u32 = 4;
 const LATE_MIN: Duration = Duration::from_millis(1);
-/// With each answer, one part in so many of the longest is forgotten.
+/// With an answer, one part in so many of the longest is forgotten; so often at most. It is remembered for ten seconds then.
 const REMEMBERED: u32 = 256;
+const FORGETTING: Duration = Duration::from_millis(40);
 const STRIKES: u8 = 3;
 /// Reads that a drive which lags is given at a time: it may be only one of them that is stuck.
 const TRIED_AT_ONCE: u32 = 2;
@@ -52,6 +53,7 @@ struct Reads {
     /// What the last answer took, and the longest of late.
     took: Duration,
     longest: Duration,
+    forgot: Moment,
     strikes: u8,
     struck: Moment,
     has_failed: bool,
@@ -77,7 +79,10 @@ impl Lag {
         let (reads, took) = (self.of(drive), now.since(sent));
         *reads =
             Reads { owed: reads.owed - 1, silent_since: now, took, has_failed: false, ..*reads };
-        reads.longest = took.max(reads.longest - reads.longest / REMEMBERED);
+        if now.since(reads.forgot) >= FORGETTING {
+            (reads.longest, reads.forgot) = (reads.longest - reads.longest / REMEMBERED, now);
+        }
+        reads.longest = reads.longest.max(took);
         if took <= repute.usual || took <= self.limit(repute, now) / 2 {
             self.of(drive).strikes = 0;
         } else {
