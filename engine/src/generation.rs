@@ -15,7 +15,7 @@ use crate::units::{DriveId, Incarnation, Key, Keyspace, OperationId, Slot, Versi
 
 /// From one steady generation to the next.
 const TURN: u32 = 2;
-/// The metadata that make a tombstone a bridge.
+/// The metadata that make an end a bridge.
 const BRIDGE: &[u8] = b"bridge";
 
 pub fn is_turning(generation: u32) -> bool {
@@ -44,17 +44,19 @@ pub fn is_end(record: &Record) -> bool {
 }
 
 pub fn is_bridge(record: &Record) -> bool {
-    record.kind() == Kind::Tombstone && record.metadata() == BRIDGE
+    is_end(record) && record.metadata() == BRIDGE
 }
 
-/// The bridge that the writer of `operation` proposes in `slot`: a tombstone that is the last record of its generation.
-pub fn bridge(operation: OperationId, slot: Slot) -> Record {
+/// The bridge that the writer of `operation` proposes in `slot`: the last record of its generation. It is an end of the
+/// same kind as `head`, by which drives go on telling relocated payload from orphans.
+pub fn bridge(operation: OperationId, slot: Slot, head: Option<&(Slot, Record)>) -> Record {
+    let end = head.map(|(_, record)| record).filter(|record| is_end(record));
     let operation =
         operation.0 ^ u128::from(slot.generation) << 96 ^ u128::from(slot.sequence) << 64;
     Record::encode(&Fields {
         operation: OperationId(operation),
         version: VersionId(operation),
-        kind: Kind::Tombstone,
+        kind: end.map_or(Kind::Tombstone, Record::kind),
         class: 0,
         incarnation: Incarnation::default(),
         lineage: None,
@@ -99,5 +101,24 @@ pub fn is_left_behind(drive: DriveId, had: u32, map: &SetMap) -> bool {
     match map.drives.contains(&Member { drive, voting: true }) {
         true => has_expired(had, map.generation),
         false => steady(map.generation) > steady(had),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bridge_says_what_the_end_before_it_said() {
+        let slot = Slot::first(1);
+        let of_absent = bridge(OperationId(1), slot, None);
+        assert_eq!(of_absent.kind(), Kind::Tombstone);
+        for kind in [Kind::Tombstone, Kind::Relocated] {
+            let end =
+                Record::encode(&Fields { kind, metadata: Bytes::new(), ..of_absent.fields() });
+            assert!(!is_bridge(&end));
+            let after = bridge(OperationId(2), slot.next(), Some(&(slot, end)));
+            assert!(is_bridge(&after) && after.kind() == kind);
+        }
     }
 }

@@ -211,7 +211,8 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
             let slot = proposal.slot();
             let next = generation::next(&self.key, self.head.as_ref(), ground.generation);
             let is_open = next == Next { slot, needs_bridge: false };
-            let bridge = (!is_open).then(|| generation::bridge(self.own.record.operation(), slot));
+            let bridge = (!is_open)
+                .then(|| generation::bridge(self.own.record.operation(), slot, self.head.as_ref()));
             proposal.resume(ground.clone(), bridge);
         }
         self.ground = ground;
@@ -300,9 +301,10 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
             generation::next(&self.key, self.head.as_ref(), self.generation);
         self.is_bridging = needs_bridge;
         let own = match needs_bridge {
-            true => {
-                Value { record: generation::bridge(self.own.record.operation(), slot), copy: None }
-            }
+            true => Value {
+                record: generation::bridge(self.own.record.operation(), slot, self.head.as_ref()),
+                copy: None,
+            },
             false => self.own.clone(),
         };
         let (ground, key) = (self.ground.clone(), self.key.clone());

@@ -432,7 +432,7 @@ impl World {
         let Some(Found { head, .. }) = self.look().await else { return false };
         let next = generation::next(&key(), head.as_ref(), self.generation.get());
         let own = Value {
-            record: generation::bridge(OperationId(self.runtime.random_u128()), next.slot),
+            record: generation::bridge(OperationId(self.runtime.random_u128()), next.slot, None),
             copy: None,
         };
         let mut proposal = Proposal::new(

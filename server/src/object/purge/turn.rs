@@ -73,7 +73,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if !next.needs_bridge || ground.generation != turning {
             return Ok(());
         }
-        let record = generation::bridge(OperationId(self.runtime().random_u128()), next.slot);
+        let record =
+            generation::bridge(OperationId(self.runtime().random_u128()), next.slot, head.as_ref());
         let (base, own) = (head.as_ref().map(certificate_of), Value { record, copy: None });
         let mut proposal = Proposal::new(ground, key.clone(), next.slot, base, Some(own), false);
         match self.run(set, Waiter::Upkeep, &mut proposal).await.0 {
