@@ -50,6 +50,7 @@ mod request;
 mod service;
 mod sigv2;
 mod sigv4;
+mod spool;
 mod tagging;
 mod tally;
 mod tarball;
@@ -90,6 +91,7 @@ pub use hosts::Domains;
 pub use location::PublicUrl;
 pub use monitoring::{Health, HealthAnswer, MetricsPage};
 pub use origins::Origins;
+pub use spool::Spool;
 pub use tally::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Rejection};
 pub(crate) use target::{decode, encoded};
 pub use watch::Patience;
@@ -116,6 +118,7 @@ pub struct Settings {
     /// Names this server in its answers.
     pub host_id: String,
     pub patience: Patience,
+    pub spool: Spool,
     /// Below these a host's name is a bucket's.
     pub domains: Domains,
     /// Pages of these may use the server from a browser.
@@ -163,6 +166,7 @@ struct Inner<M: Mailbox, R: Runtime> {
     public_url: PublicUrl,
     host_id: String,
     patience: Patience,
+    spool: Spool,
     domains: Domains,
     origins: RefCell<Origins>,
     health: Box<dyn Fn(Health) -> HealthAnswer>,
@@ -213,6 +217,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             public_url: configured.public_url,
             host_id: configured.host_id,
             patience: configured.patience,
+            spool: configured.spool,
             domains: configured.domains,
             origins: RefCell::new(configured.origins),
             health: node.health,

@@ -139,6 +139,7 @@ fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
             scheme: config.scheme(),
             host_id: host_id(),
             patience: s3::Patience::default(),
+            spool: s3::Spool::default(),
             domains: config.domains.clone(),
             public_url: config.public_url.clone(),
             origins: config.adjustable.origins.clone(),

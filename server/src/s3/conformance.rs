@@ -16,6 +16,7 @@ mod quotas;
 mod races;
 mod ranges;
 mod space;
+mod unsaid;
 mod words;
 
 use base64::Engine;

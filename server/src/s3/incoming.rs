@@ -2,22 +2,25 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use basalt_engine::seam::Runtime;
 use bytes::{Bytes, BytesMut};
+use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use http_body::{Body, Frame};
 use sha2::{Digest, Sha256};
 
 use super::error::Failure;
+use super::object::check_size;
 use super::sigv4::hex_into;
+use super::spool::{PIECE_BYTES, Spool};
 use super::tally::Flight;
 use super::watch::Watch;
 use crate::object::error::SourceError;
 
 /// An unread rest of a body that is read before the request is answered.
 const DRAIN_BYTES_MAX: usize = 256 << 10;
-/// The longest body that is taken before anybody knows whose it is.
+/// The longest body that waits in memory until it is known whose it is.
 const HELD_BYTES_MAX: usize = 64 << 10;
 
 /// The body of a request, which knows whether it was read to its end.
@@ -25,7 +28,7 @@ pub(super) struct Incoming<'a, B> {
     body: B,
     pub(super) flight: &'a Flight,
     /// What was taken already, and is still to be given out.
-    held: Option<Bytes>,
+    held: Option<LocalBoxStream<'static, Bytes>>,
     pub(super) began_ended: bool,
     /// The connection has no more of it.
     pub(super) ended: bool,
@@ -56,14 +59,41 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
                 None => break,
             }
             if whole.len() > HELD_BYTES_MAX {
-                self.held = Some(whole.freeze());
+                self.held = Some(stream::iter([whole.freeze()]).boxed_local());
                 return Ok(None);
             }
         }
         let mut hash = String::new();
         hex_into(&Sha256::digest(&whole), &mut hash);
-        self.held = (!whole.is_empty()).then(|| whole.freeze());
+        self.held = (!whole.is_empty()).then(|| stream::iter([whole.freeze()]).boxed_local());
         Ok(Some(hash))
+    }
+
+    /// As [`Self::hold`], of a body that is too long for that.
+    pub(super) async fn spool<R: Runtime>(
+        &mut self,
+        spool: &Spool,
+        runtime: &R,
+        watch: &Watch<R>,
+    ) -> Result<String, Failure> {
+        check_size(self.body.size_hint().lower())?;
+        let mut spooled = spool.begin(runtime).await?;
+        let (mut piece, mut sha256, mut size) = (BytesMut::new(), Sha256::new(), 0);
+        while let Some(bytes) = self.next(watch).await? {
+            let bytes = bytes.map_err(|_| SourceError::Incomplete)?;
+            size += bytes.len() as u64;
+            check_size(size)?;
+            sha256.update(&bytes);
+            piece.extend_from_slice(&bytes);
+            if piece.len() >= PIECE_BYTES {
+                spooled.append(piece.split().freeze()).await?;
+            }
+        }
+        spooled.append(piece.freeze()).await?;
+        self.held = Some(spooled.replay());
+        let mut hash = String::new();
+        hex_into(&sha256.finalize(), &mut hash);
+        Ok(hash)
     }
 
     /// Whether nothing says how much is still to come.
@@ -112,8 +142,11 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Incoming<'_, B> {
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        if let Some(held) = self.held.take() {
-            return Poll::Ready(Some(Ok(Frame::data(held))));
+        if let Some(held) = &mut self.held {
+            match ready!(held.poll_next_unpin(task)) {
+                Some(bytes) => return Poll::Ready(Some(Ok(Frame::data(bytes)))),
+                None => self.held = None,
+            }
         }
         let frame = Pin::new(&mut self.body).poll_frame(task);
         if let Poll::Ready(Some(Ok(frame))) = &frame {

@@ -176,7 +176,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             return self.preflight(page.as_ref()).await;
         }
         let held = match auth::leaves_out_hash(&headers) {
-            true => body.hold(watch).await?,
+            true => {
+                // Boxed, so that other requests do not carry its state.
+                Box::pin(self.unsaid_hash((method, uri, &headers), arrival, body, watch)).await?
+            }
             false => None,
         };
         let body_sha256 = held.as_deref();
@@ -225,6 +228,31 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let asker = authorized.asker();
         let outcome = self.perform(&request, authorized, body, watch).await;
         auth::hide_absence(&asker, &needs, outcome)
+    }
+
+    /// The hash that a signature covers and does not state. The body waits meanwhile: a long one only if nothing else
+    /// is in the way of its signature.
+    async fn unsaid_hash<B: Body<Data = Bytes> + Unpin>(
+        &self,
+        (method, uri, headers): (&Method, &Uri, &HeaderMap),
+        arrival: Arrival,
+        body: &mut Incoming<'_, B>,
+        watch: &Watch<R>,
+    ) -> Result<Option<String>, Failure> {
+        let held = body.hold(watch).await?;
+        let hosted = self.inner.domains.bucket(headers);
+        if held.is_some() || (hosted.is_none() && token_service::is_meant(method, uri, headers)) {
+            return Ok(held);
+        }
+        let (method, target) = (method.as_str(), &Target::of(hosted, uri)?);
+        let mut head = Head { method, target, headers, body_sha256: None, claimant: None };
+        let claimant = self.claimant(&head).await?;
+        head.claimant = claimant.as_ref();
+        let is_administration = self.is_administration(uri, headers);
+        match self.inner.gate.awaits_hash(&head, arrival.now_ms, is_administration)? {
+            true => body.spool(&self.inner.spool, &self.inner.runtime, watch).await.map(Some),
+            false => Ok(None),
+        }
     }
 
     /// Of those operations that are decided about by what their bodies, or the store, hold.

@@ -6,7 +6,7 @@
 
 use http::header::USER_AGENT;
 
-use super::{Authenticated, Gate, Head, Payload, Purpose, header_fields};
+use super::{Authenticated, Gate, Head, Kind, Payload, Purpose, header_fields};
 use crate::s3::error::{Code, Failure};
 use crate::s3::operation::Operation;
 use crate::s3::sigv4::UNSIGNED_PAYLOAD;
@@ -15,10 +15,28 @@ const OF_NO_BODY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca49599
 const MISMATCH: &str = "Without a header x-amz-content-sha256 the signature has to cover the hash of the body that \
     was sent. Check the secret key; with curl send a document by --data-binary, or add -H \
     'x-amz-content-sha256: UNSIGNED-PAYLOAD'.";
-const TOO_LONG: &str = "The request lacks the header x-amz-content-sha256, without which the hash of a body above \
-    64 KiB cannot be signed. Send the header, or upload by curl -T; if you did that, check the secret key.";
+const TOO_LONG: &str =
+    "The body is too long for a request of this kind without x-amz-content-sha256.";
 
 impl Gate {
+    /// Whether only the hash of its body, which is not empty, can decide about a head. Fails for all else that is wrong
+    /// with it: its form, time, region or access key.
+    pub(in crate::s3) fn awaits_hash(
+        &self,
+        head: &Head<'_>,
+        now_ms: u64,
+        is_administration: bool,
+    ) -> Result<bool, Failure> {
+        let Kind::HeaderV4(fields) = Kind::of(head) else { return Ok(false) };
+        let purpose = if is_administration { Purpose::Administration } else { Purpose::Objects };
+        match self.header_over(OF_NO_BODY, head, fields, now_ms, purpose) {
+            Ok(_) if purpose == Purpose::Objects && is_file_of_curl(head, fields) => Ok(false),
+            Ok(_) => Err(Failure::new(Code::SignatureDoesNotMatch, MISMATCH)),
+            Err(failure) if failure.code == Code::SignatureDoesNotMatch => Ok(true),
+            Err(failure) => Err(failure),
+        }
+    }
+
     pub(super) fn header_without_hash(
         &self,
         head: &Head<'_>,

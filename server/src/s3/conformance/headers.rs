@@ -157,12 +157,10 @@ fn the_hash_of_a_body_need_not_be_said() {
         assert!(answer.element("Reason").contains("UNSIGNED-PAYLOAD"), "{answer:?}");
     }
     refused(&world.send(&get, b"data"), 403, "SignatureDoesNotMatch");
-    // It has to be read before anybody is known, and is not if it is long.
+    // The longest that waits in memory.
     let longest = vec![7; 64 << 10];
     assert_eq!(world.send(&put().sign_unsaid(&longest), &longest).status, 200);
     assert_eq!(world.ask("GET", "/bucket/key", &[], b"").body, longest);
-    let long = vec![7; (64 << 10) + 1];
-    refused(&world.send(&put().sign_unsaid(&long), &long), 400, "InvalidRequest");
 }
 
 /// `curl -T` before version 8 signs the hash of no body.
@@ -173,7 +171,7 @@ fn an_upload_whose_body_was_left_out_is_an_unsigned_one() {
     for data in [vec![1; 4], vec![2; 100_000]] {
         assert_eq!(world.send(&put("/bucket/key").sign_as_curl(), &data).status, 200);
         let stranger = put("/bucket/key").by((ACCESS, "wrong")).sign_as_curl();
-        assert!(matches!(world.send(&stranger, &data[1..]).status, 400 | 403));
+        assert_eq!(world.send(&stranger, &data[1..]).status, 403);
         assert!(world.ask("GET", "/bucket/key", &[], b"").body == data);
     }
     let policy = br#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": "*",

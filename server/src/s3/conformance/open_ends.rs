@@ -178,3 +178,12 @@ fn neither_length_nor_hash_need_be_said() {
     pipe.send(b"0\r\n\r\n");
     assert_eq!(world.end(pipe).header("etag"), etag(&data));
 }
+
+#[test]
+fn a_hash_that_is_not_sent_covers_all_of_a_stream() {
+    let (world, data) = (world(), bytes(1_100_000));
+    let request = TestRequest::new("PUT", "/bucket/key", "").sign_unsaid(&data);
+    let pipe = stream_signed(&world, request, &data);
+    pipe.send(b"0\r\n\r\n");
+    assert_eq!(world.end(pipe).header("etag"), etag(&data));
+}

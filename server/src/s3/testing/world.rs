@@ -24,7 +24,7 @@ use crate::object::{Algorithm, Hasher, Store};
 use crate::outgoing::{self, Errand, Unanswered};
 use crate::s3::{
     Counts, Credentials, Domains, Health, HealthAnswer, Metrics, Node, Origins, Patience,
-    PublicUrl, Server, Settings,
+    PublicUrl, Server, Settings, Spool,
 };
 use crate::settings::{Adjustable, Basis};
 use crate::sign_in::ldap::testing::TestDirectory;
@@ -112,6 +112,7 @@ impl World {
             public_url: PublicUrl::default(),
             host_id: "host".to_owned(),
             patience: Patience::default(),
+            spool: Spool::default(),
             domains: Domains::parse("s3.test").expect("a domain"),
             origins: Origins::parse("https://*.example"),
         };

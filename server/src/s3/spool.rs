@@ -1,0 +1,178 @@
+//! Where a long body waits until its signature can be verified: in a temporary file without a name. The store knows
+//! nothing of it, and it is gone with its request or with the process.
+//!
+//! Invariants: whoever sends it may be anybody, so the bodies that wait on a node are bounded in number and in bytes,
+//! and take at most half of what their file system would have free without them. Room is taken for bytes that came, not
+//! for a length that was stated. No core waits for the file system.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use basalt_engine::seam::Runtime;
+use bytes::Bytes;
+use futures_util::stream::{self, LocalBoxStream, StreamExt};
+
+use super::error::{Code, Failure};
+
+/// What is written or read at a time, and so what a body has in memory.
+pub(super) const PIECE_BYTES: usize = 256 << 10;
+const BODIES_MAX: u64 = 64;
+const BYTES_MAX: u64 = 16 << 30;
+/// The same, where files are memory.
+const MEMORY_BYTES_MAX: u64 = 64 << 20;
+const TMPFS: rustix::fs::FsWord = 0x0102_1994;
+
+/// That of a node. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Spool(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    directory: PathBuf,
+    bytes_max: u64,
+    bodies: AtomicU64,
+    bytes: AtomicU64,
+}
+
+impl Default for Spool {
+    /// `/var/tmp` comes before `/tmp`, which often is memory.
+    fn default() -> Self {
+        let lasting = Path::new("/var/tmp");
+        match std::env::var_os("TMPDIR") {
+            None if lasting.is_dir() => Self::new(lasting.to_owned(), BYTES_MAX),
+            _ => Self::new(std::env::temp_dir(), BYTES_MAX),
+        }
+    }
+}
+
+impl Spool {
+    pub(super) fn new(directory: PathBuf, bytes_max: u64) -> Self {
+        Self(Arc::new(Shared { directory, bytes_max, bodies: 0.into(), bytes: 0.into() }))
+    }
+
+    pub(super) async fn begin<R: Runtime>(&self, runtime: &R) -> Result<Spooled<R>, Failure> {
+        take(&self.0.bodies, 1, BODIES_MAX).map_err(|error| self.refusal(&error))?;
+        let room = Room { spool: self.clone(), bytes: 0 };
+        let made = runtime.aside(move || {
+            Ok(Kept { file: tempfile::tempfile_in(&room.spool.0.directory)?, room })
+        });
+        let kept = made.await.flatten().map_err(|error| self.refusal(&error))?;
+        Ok(Spooled { runtime: runtime.clone(), spool: self.clone(), kept: Some(kept) })
+    }
+
+    fn refusal(&self, error: &io::Error) -> Failure {
+        if error.kind() != io::ErrorKind::QuotaExceeded {
+            self.complain(error);
+        }
+        let text = "Without the header x-amz-content-sha256 a body has to wait until its signature is verified, \
+                    and there is no room for that now. Send the header, or try again later.";
+        Failure::new(Code::SlowDown, text)
+    }
+
+    fn complain(&self, error: &io::Error) {
+        tracing::warn!(
+            directory = %self.0.directory.display(),
+            %error,
+            "an upload without x-amz-content-sha256 cannot wait in a temporary file: set TMPDIR to another directory"
+        );
+    }
+}
+
+fn take(taken: &AtomicU64, more: u64, limit: u64) -> io::Result<()> {
+    let add = |before: u64| Some(before + more).filter(|sum| *sum <= limit);
+    let added = taken.fetch_update(Relaxed, Relaxed, add);
+    added.map(drop).map_err(|_| io::ErrorKind::QuotaExceeded.into())
+}
+
+/// What one body has taken; given back when dropped.
+struct Room {
+    spool: Spool,
+    bytes: u64,
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        self.spool.0.bytes.fetch_sub(self.bytes, Relaxed);
+        self.spool.0.bodies.fetch_sub(1, Relaxed);
+    }
+}
+
+/// All that is done with it may block, dropping included. The file goes before its room does.
+struct Kept {
+    file: File,
+    room: Room,
+}
+
+impl Kept {
+    fn append(&mut self, piece: &[u8]) -> io::Result<()> {
+        let shared = &self.room.spool.0;
+        let space = rustix::fs::fstatvfs(&self.file)?;
+        let free = space.f_bavail.saturating_mul(space.f_frsize);
+        let mut limit = shared.bytes_max.min(free.midpoint(shared.bytes.load(Relaxed)));
+        if rustix::fs::fstatfs(&self.file)?.f_type == TMPFS {
+            limit = limit.min(MEMORY_BYTES_MAX);
+        }
+        take(&shared.bytes, piece.len() as u64, limit)?;
+        let end = self.room.bytes;
+        self.room.bytes += piece.len() as u64;
+        self.file.write_all_at(piece, end)
+    }
+
+    /// Empty at the end.
+    fn read(&self, at: u64) -> io::Result<Bytes> {
+        let mut piece = vec![0; (self.room.bytes - at).min(PIECE_BYTES as u64) as usize];
+        self.file.read_exact_at(&mut piece, at)?;
+        Ok(piece.into())
+    }
+}
+
+/// One body that waits.
+pub(super) struct Spooled<R: Runtime> {
+    runtime: R,
+    spool: Spool,
+    /// `None` while another thread has it, and after a failure.
+    kept: Option<Kept>,
+}
+
+impl<R: Runtime> Spooled<R> {
+    pub(super) async fn append(&mut self, piece: Bytes) -> Result<(), Failure> {
+        let appended = self.aside(move |kept| kept.append(&piece)).await;
+        appended.map_err(|error| self.spool.refusal(&error))
+    }
+
+    /// The body once more. It ends where it cannot be read, and then has not the hash that was signed.
+    pub(super) fn replay(self) -> LocalBoxStream<'static, Bytes> {
+        let next = |(mut spooled, at): (Self, u64)| async move {
+            let read = spooled.aside(move |kept| kept.read(at)).await;
+            let piece = read.inspect_err(|error| spooled.spool.complain(error)).ok()?;
+            let end = at + piece.len() as u64;
+            (end > at).then_some((piece, (spooled, end)))
+        };
+        stream::unfold((self, 0), next).boxed_local()
+    }
+
+    async fn aside<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&mut Kept) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let mut kept = self.kept.take().expect("nobody goes on after a failure");
+        let (done, kept) =
+            self.runtime.aside(move || work(&mut kept).map(|done| (done, kept))).await??;
+        self.kept = Some(kept);
+        Ok(done)
+    }
+}
+
+impl<R: Runtime> Drop for Spooled<R> {
+    fn drop(&mut self) {
+        let Some(kept) = self.kept.take() else { return };
+        let runtime = self.runtime.clone();
+        // Where no thread can be begun it is closed here.
+        self.runtime.spawn(async move { drop(runtime.aside(move || drop(kept)).await) });
+    }
+}
