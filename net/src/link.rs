@@ -53,11 +53,22 @@ const WRITE_BYTES: usize = 4 << 20;
 
 thread_local! {
     static FRAMES: Cell<u64> = const { Cell::new(0) };
+    static SENT: Cell<u64> = const { Cell::new(0) };
+    static RECEIVED: Cell<u64> = const { Cell::new(0) };
 }
 
 /// How many frames this core has sent to other nodes, but for those that only say that it lives.
 pub fn frames_sent() -> u64 {
     FRAMES.get()
+}
+
+/// Bytes of all frames of this core, without TLS.
+pub fn bytes_sent() -> u64 {
+    SENT.get()
+}
+
+pub fn bytes_received() -> u64 {
+    RECEIVED.get()
 }
 
 /// A connection of bytes. One task reads while another writes.
@@ -271,6 +282,7 @@ impl<R: Runtime> Link<R> {
                 return Err(io::ErrorKind::WriteZero.into());
             }
             self.shared.said.set(self.shared.runtime.now());
+            SENT.set(SENT.get() + written as u64);
             IoSlice::advance_slices(&mut slices, written);
         }
         Ok(())
@@ -469,6 +481,7 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
 
     fn heard(&self, count: usize) -> Result<(), End> {
         self.shared.heard.set(self.shared.runtime.now());
+        RECEIVED.set(RECEIVED.get() + count as u64);
         match count {
             0 => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
             _ => Ok(()),

@@ -85,7 +85,7 @@ use formation::{Plan, Step};
 use frost::Frost;
 use gather::{Gathering, Known, Question, Word};
 use host::{Host, Sizes};
-use metrics::Pages;
+use metrics::{Gauges, Pages};
 use nodes::Nodes;
 use overview::{Look, Overview};
 use peering::{NodeDial, Serving};
@@ -368,8 +368,8 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let stopping = RefCell::new(Some(stopping));
     inlets.stop.attach(&runtime, move |Stop| drop(stopping.borrow_mut().take()));
     let listeners = [shared.clients.clone(), shared.peers.clone()];
-    let pages =
-        Pages::new(places.clone(), gathering.clone(), listeners, shared.config.memory_bytes);
+    let pages = Pages::new(places.clone(), gathering.clone(), listeners, &shared.config);
+    let gauges = Gauges::new(store.clone(), places.clone(), hosts.clone());
     let overview = Overview::new(&runtime, places, nodes, inlets.looks);
     if core == CoreId(0) {
         runtime.spawn(memory::watch(runtime.clone(), shared.config.memory_bytes));
@@ -397,6 +397,9 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
                 Known::Traces(server.onlookers().tell(&wanted, after, until))
             }
             Question::Pulse => Known::Done,
+            Question::Background { wants_survey } => {
+                Known::Background(Box::new(gauges.read(wants_survey)))
+            }
             Question::Freeze(is_frozen) => {
                 server.freeze(is_frozen);
                 Known::Done

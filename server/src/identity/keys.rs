@@ -43,6 +43,10 @@ impl WrappingKeys {
         Self { name: Some(name.to_owned()), ..self }
     }
 
+    pub fn has_master_key(&self) -> bool {
+        self.name.is_some()
+    }
+
     #[cfg(test)]
     pub(crate) fn opens(&self, key: &[u8; KEY_BYTES]) -> bool {
         self.keys.contains(key)

@@ -15,6 +15,7 @@ use futures_channel::mpsc;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 
+use super::metrics::Background;
 use crate::s3::Counts;
 
 /// Words that may wait for one core; more senders wait for room.
@@ -31,6 +32,9 @@ pub(super) enum Word {
 #[derive(Clone, Copy)]
 pub(super) enum Question {
     Counts,
+    Background {
+        wants_survey: bool,
+    },
     /// The requests that have ended in a span of time, its end included.
     Traces {
         wanted: Wanted,
@@ -46,6 +50,7 @@ pub(super) enum Question {
 /// What a core answers to it.
 pub(super) enum Known {
     Counts(Box<Counts>),
+    Background(Box<Background>),
     Traces(Vec<(Moment, String)>),
     Done,
 }
@@ -109,6 +114,17 @@ impl Gathering {
             }
         }
         Some(sum)
+    }
+
+    /// Of all cores; `None` as above.
+    pub(super) async fn background(&self, wants_survey: bool) -> Option<Background> {
+        let mut all = Background::default();
+        for known in self.ask_all(Question::Background { wants_survey }).await? {
+            if let Known::Background(of_core) = known {
+                all.add(*of_core);
+            }
+        }
+        Some(all)
     }
 
     /// The requests that have ended on any core, in the order in which they did; `None` as above.
@@ -195,7 +211,7 @@ mod tests {
                         let ended = Moment(until.0 - u64::from(core.0));
                         Known::Traces(vec![(ended, core.0.to_string())])
                     }
-                    Question::Freeze(_) | Question::Pulse => Known::Done,
+                    Question::Background { .. } | Question::Freeze(_) | Question::Pulse => Known::Done,
                 });
                 let wanted = Wanted { s3: true, internal: true, only_failed: false, nanos_min: 0 };
                 for _ in 0..100 {

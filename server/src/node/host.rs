@@ -7,6 +7,7 @@
 
 mod damage;
 mod joining;
+mod meter;
 mod scrub;
 
 use std::cell::{Cell, RefCell};
@@ -28,6 +29,8 @@ use super::formation::{Found, Identity};
 use super::silence::{NAP, Silences};
 use crate::object::Store;
 use crate::object::repair::membership::map_key;
+pub(crate) use meter::Measured;
+use meter::{Kind, Meter};
 
 /// Between two looks at a drive's place.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -89,6 +92,7 @@ pub struct Host<B: Bay, R: Runtime> {
     read_again: RefCell<Weak<Drive<R, B::Storage>>>,
     /// The damaged drive that was closed to be salvaged.
     to_salvage: Cell<Option<DriveId>>,
+    meter: Meter,
 }
 
 enum State<R: Runtime, S: Storage> {
@@ -124,6 +128,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             empty_since: Cell::new(None),
             read_again: RefCell::default(),
             to_salvage: Cell::default(),
+            meter: Meter::default(),
         })
     }
 
@@ -199,24 +204,32 @@ impl<B: Bay, R: Runtime> Host<B, R> {
 
     /// Answers a request within the call, where nothing has to be waited for.
     pub fn serve(self: Rc<Self>, request: Request) -> Served {
-        let unavailable = |reason| Served::Now(Reply::Failed(Error::Unavailable { reason }));
+        let unavailable =
+            |reason| Served::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })));
         let Some(drive) = self.drive() else { return unavailable("the drive is down") };
         if self.is_candidate(&drive) && !asks_a_candidate(self.set, &request) {
             return unavailable("the drive has not joined its set");
         }
+        let kind = Kind::of(&request);
         match drive.begin(request) {
-            Begun::Answered(reply) => Served::Now(reply),
+            Begun::Answered(reply) => Served::Now(self.meter.answered(reply)),
             Begun::Until(pending) => Served::Later(Box::pin(async move {
-                let reply = drive.finish(pending).await;
+                let _waits = self.meter.waits(kind, &self.runtime);
+                let reply = self.meter.answered(drive.finish(pending).await);
                 self.fence_if_failed(&drive);
                 reply
             })),
             Begun::Later(request) => Served::Later(Box::pin(async move {
-                let reply = drive.handle_later(request).await;
+                let _waits = self.meter.waits(kind, &self.runtime);
+                let reply = self.meter.answered(drive.handle_later(request).await);
                 self.fence_if_failed(&drive);
                 reply
             })),
         }
+    }
+
+    pub(crate) fn measured(&self) -> Measured {
+        self.meter.read(self.runtime.now())
     }
 
     fn fence_if_failed(&self, drive: &Rc<Drive<R, B::Storage>>) {
@@ -345,6 +358,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             drive.is_untouched().await
         });
         *self.state.borrow_mut() = State::Silent(drive.clone());
+        self.meter.fell_silent();
         self.tell_fenced(SILENT);
         for _ in 0..NAPS_KEPT {
             let nap = std::pin::pin!(self.runtime.sleep(NAP));

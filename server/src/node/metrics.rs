@@ -1,6 +1,9 @@
 //! The metrics as Prometheus reads them, under MinIO's names where the thing is the same, so that its
 //! dashboards go on working; what MinIO has no name for is called `basalt_…`.
 
+mod background;
+mod idle;
+mod survey;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -9,10 +12,12 @@ use std::rc::Rc;
 
 use basalt_engine::request::DriveStatus;
 use basalt_engine::runtime::spread::Spread;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::DriveIndex;
 use basalt_engine::usage::Usage;
 use basalt_net::node::NodeIndex;
 
+use super::NodeConfig;
 use super::gather::Gathering;
 use super::overview::{Overview, SetState};
 use super::places::Places;
@@ -21,6 +26,7 @@ use super::progress::Work;
 use crate::object::Bucket;
 use crate::s3::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Health, MetricsPage, Rejection};
 use crate::webhook::Sent;
+pub(super) use background::{Background, Gauges};
 
 /// Name, help, and how it is read.
 type Figure<T, V = u64> = (&'static str, &'static str, fn(&T) -> V);
@@ -32,6 +38,8 @@ pub(super) struct Pages {
     gathering: Gathering,
     listeners: [Spread; 2],
     memory_bytes: u64,
+    /// Since when the node has a master key, if it has one.
+    master_key: Option<Moment>,
 }
 
 /// The cluster as it is now.
@@ -45,9 +53,11 @@ impl Pages {
         places: Rc<Places>,
         gathering: Gathering,
         listeners: [Spread; 2],
-        memory_bytes: u64,
+        config: &NodeConfig,
     ) -> Self {
-        Self { places, gathering, listeners, memory_bytes }
+        let master_key =
+            config.settings.wrapping.has_master_key().then(|| gathering.runtime().now());
+        Self { places, gathering, listeners, memory_bytes: config.memory_bytes, master_key }
     }
 
     /// `used` is what buckets have, where that is known.
@@ -75,23 +85,44 @@ impl Pages {
                 usage::cluster(used, &mut text);
                 let nodes: Vec<NodeIndex> = self.places.all_nodes().collect();
                 overview.look(|sets| teller.drives(&nodes, sets, &mut text));
-                teller.requests(self.gathering.sum().await.as_ref(), &mut text);
-                teller.connections(&self.listeners, &mut text);
-                teller.readings(&process::process(self.memory_bytes), &mut text);
+                self.node(&teller, true, &mut text).await;
+                idle::replication_of_cluster(teller.server, &mut text);
+                if let Some(since) = self.master_key {
+                    idle::master_key(teller.server, self.now().since(since), &mut text);
+                }
             }
             MetricsPage::Node => {
                 overview.look(|sets| teller.drives(&[self.places.this], sets, &mut text));
-                teller.requests(self.gathering.sum().await.as_ref(), &mut text);
-                teller.connections(&self.listeners, &mut text);
-                teller.readings(&process::process(self.memory_bytes), &mut text);
+                self.node(&teller, false, &mut text).await;
             }
             MetricsPage::Bucket => {
                 teller.buckets(self.gathering.sum().await.as_ref(), &mut text);
-                usage::buckets(used, self.places.endpoint(self.places.this), &mut text);
+                usage::buckets(used, teller.server, &mut text);
+                let background = self.gathering.background(true).await;
+                if let Some(surveyed) = background.and_then(|all| all.surveyed) {
+                    surveyed.buckets(teller.server, self.now(), &mut text);
+                }
             }
             MetricsPage::Resource => teller.readings(&process::machine(), &mut text),
         }
         text.out
+    }
+
+    /// What only this node knows.
+    async fn node(&self, teller: &Teller<'_>, wants_survey: bool, text: &mut Text) {
+        teller.requests(self.gathering.sum().await.as_ref(), text);
+        teller.connections(&self.listeners, text);
+        teller.readings(&process::process(self.memory_bytes), text);
+        idle::replication_of_node(teller.server, text);
+        let Some(background) = self.gathering.background(wants_survey).await else { return };
+        teller.background(&background, self.now(), text);
+        if let Some(surveyed) = &background.surveyed {
+            surveyed.cluster(teller.server, self.now(), text);
+        }
+    }
+
+    fn now(&self) -> Moment {
+        self.gathering.runtime().now()
     }
 }
 
@@ -270,17 +301,6 @@ impl Teller<'_> {
         let Some(counts) = counts else { return };
         let server: (&str, &dyn Display) = ("server", &self.server);
         apis("minio_s3_requests", server, [(None, &counts.apis)], text);
-        let first_byte = "minio_s3_requests_ttfb_seconds_distribution";
-        text.family(first_byte, "Requests by the time to their first byte.", "gauge");
-        for (api, counted) in &counts.apis {
-            let api = api.to_ascii_lowercase();
-            let ends = FIRST_BYTE_MS.iter().map(|&end| (end as f64 / 1000.0).to_string());
-            let mut sum = 0;
-            for (end, count) in ends.chain(["+Inf".to_owned()]).zip(counted.first_byte) {
-                sum += count;
-                text.sample(first_byte, &[server, ("api", &api), ("le", &end)], sum);
-            }
-        }
         let reasons = Rejection::ALL.map(|reason| match reason {
             Rejection::Auth => ("auth", "Refused for who asked."),
             Rejection::Time => ("timestamp", "Refused for the client's clock."),
@@ -381,8 +401,7 @@ impl Teller<'_> {
 
     fn readings(&self, readings: &[Reading], text: &mut Text) {
         for Reading { name, help, kind, value } in readings {
-            text.family(name, help, kind);
-            text.sample(name, &[("server", &self.server)], value);
+            text.single(name, help, kind, self.server, value);
         }
     }
 }
@@ -403,12 +422,9 @@ fn apis<'a>(
         ("4xx_errors_total", "Answers of 400 to 499.", |api| api.errors_4xx),
         ("5xx_errors_total", "Answers of 500 and above.", |api| api.errors_5xx),
     ];
-    // What is under way is known of operations alone.
-    let of_buckets = counted.iter().any(|(bucket, _)| bucket.is_some());
-    let told = figures.iter().filter(|(figure, ..)| !of_buckets || *figure != "inflight_total");
-    for (figure, help, value) in told {
+    for (figure, help, value) in figures {
         let name = format!("{prefix}_{figure}");
-        let kind = if *figure == "inflight_total" { "gauge" } else { "counter" };
+        let kind = if figure == "inflight_total" { "gauge" } else { "counter" };
         text.family(&name, help, kind);
         for (bucket, apis) in &counted {
             for (api, counted) in *apis {
@@ -420,6 +436,24 @@ fn apis<'a>(
                     }
                     None => text.sample(&name, &[server, api], value(counted)),
                 }
+            }
+        }
+    }
+    let name = format!("{prefix}_ttfb_seconds_distribution");
+    text.family(&name, "Requests by the time to their first byte.", "gauge");
+    for (bucket, apis) in &counted {
+        for (api, counted) in *apis {
+            let api = api.to_ascii_lowercase();
+            let ends = FIRST_BYTE_MS.iter().map(|&end| (end as f64 / 1000.0).to_string());
+            let mut sum = 0;
+            for (end, count) in ends.chain(["+Inf".to_owned()]).zip(counted.first_byte) {
+                sum += count;
+                let mut labels: Vec<(&str, &dyn Display)> =
+                    vec![server, ("api", &api), ("le", &end)];
+                if let Some(bucket) = bucket {
+                    labels.insert(1, ("bucket", bucket));
+                }
+                text.sample(&name, &labels, sum);
             }
         }
     }
@@ -435,6 +469,12 @@ impl Text {
     // Writing to a string cannot fail.
     fn family(&mut self, name: &str, help: &str, kind: &str) {
         let _ = writeln!(self.out, "# HELP {name} {help}\n# TYPE {name} {kind}");
+    }
+
+    /// A family that has one sample on each node.
+    fn single(&mut self, name: &str, help: &str, kind: &str, server: &str, value: impl Display) {
+        self.family(name, help, kind);
+        self.sample(name, &[("server", &server)], value);
     }
 
     fn sample(&mut self, name: &str, labels: &[(&str, &dyn Display)], value: impl Display) {

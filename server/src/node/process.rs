@@ -76,6 +76,9 @@ fn of_stat(stat: &str, page_bytes: usize, uptime: &str, machine: &str) -> Vec<Re
             resident * page_bytes as f64,
         ),
     ];
+    readings.extend(field(20).map(|threads| {
+        gauge("minio_node_go_routine_total", "Threads: there are no goroutines.", threads)
+    }));
     let up = uptime.split_whitespace().next().and_then(|value| value.parse::<f64>().ok());
     readings.extend(up.map(|up| {
         let help = "Seconds since the process started.";
@@ -161,6 +164,7 @@ mod tests {
                 ("minio_node_process_cpu_total_seconds", 4.0),
                 ("minio_node_process_virtual_memory_bytes", 8192.0),
                 ("minio_node_process_resident_memory_bytes", 49_152.0),
+                ("minio_node_go_routine_total", 3.0),
                 ("minio_node_process_uptime_seconds", 40.5),
                 ("minio_node_process_starttime_seconds", 1060.0),
             ]

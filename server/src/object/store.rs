@@ -1,12 +1,12 @@
 //! One core's view of the object store: its seams, the deployment, and what it knows of the sets.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
 use ahash::AHashMap;
 use basalt_engine::request::{Request, SetMap};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     DeploymentId, DriveIndex, Epoch, Incarnation, Key, PayloadId, SetIndex,
@@ -89,6 +89,7 @@ struct Core<M, R> {
     unfinished: RefCell<Unfinished>,
     confirmed: RefCell<Confirmed>,
     quotas: quota::Known,
+    settled: Cell<(u64, Moment)>,
     ending: RefCell<Ending>,
     hashing: Hashing,
     writing: Admission,
@@ -153,6 +154,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             unfinished: RefCell::default(),
             confirmed: RefCell::new(Confirmed::new(sets)),
             quotas: quota::Known::default(),
+            settled: Cell::default(),
             ending: RefCell::default(),
             hashing: Hashing::default(),
             writing: Admission::new(deployment.admitted_bytes_max),
@@ -178,6 +180,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
     pub(super) fn quotas(&self) -> &quota::Known {
         &self.core.quotas
+    }
+    /// How many keys this core has settled on all drives, and when the last one.
+    pub fn settled(&self) -> (u64, Moment) {
+        self.core.settled.get()
+    }
+    pub(super) fn note_settled(&self) {
+        self.core.settled.update(|(keys, _)| (keys + 1, self.runtime().now()));
     }
     pub(super) fn ending(&self) -> &RefCell<Ending> {
         &self.core.ending

@@ -269,6 +269,10 @@ impl Flight {
     /// It is known what the request asks for.
     pub(super) fn asks(&self, api: &'static str, bucket: Option<&str>) {
         let bucket = bucket.map_or(Bucket::None, |name| self.tally.buckets.borrow().find(name));
+        if let Bucket::Counted(place) = bucket {
+            self.tally.buckets.borrow_mut().counts[place].apis.entry(api).or_default().in_flight +=
+                1;
+        }
         let before = self.asked.borrow_mut().replace((api, bucket));
         assert!(before.is_none(), "a request asks for one thing");
         self.tally.apis.borrow_mut().entry(api).or_default().in_flight += 1;
@@ -315,11 +319,12 @@ impl Drop for Flight {
         apis.get_mut(api).expect("it was counted when it came").ends(outcome);
         let succeeds = matches!(outcome, Outcome::Answered(status, _) if status.as_u16() < 400);
         let mut buckets = self.tally.buckets.borrow_mut();
+        let is_new = matches!(bucket, Bucket::New(_));
         let Some(bucket) = buckets.of(bucket, succeeds) else { return };
         bucket.received_bytes += self.received_bytes.get();
         bucket.sent_bytes += self.sent_bytes.get();
         let of_api = bucket.apis.entry(api).or_default();
-        of_api.in_flight += 1;
+        of_api.in_flight += u64::from(is_new);
         of_api.ends(outcome);
     }
 }
@@ -347,7 +352,9 @@ mod tests {
         let left = Flight::new(&tally, None);
         left.asks("GetObject", Some("bucket"));
         assert_eq!(tally.counts().apis["GetObject"].in_flight, 1);
+        assert_eq!(tally.counts().buckets["bucket"].apis["GetObject"].in_flight, 1);
         drop(left);
+        assert_eq!(tally.counts().buckets["bucket"].apis["GetObject"].in_flight, 0);
         let counts = tally.counts();
         let api = &counts.apis["GetObject"];
         assert_eq!((api.requests, api.in_flight), (5, 0));

@@ -202,6 +202,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         // What it does not hear of now, the next compare finds.
         let newcomer = DriveSet::one(newcomer);
         let _ = self.certify_settled(set, newcomer, key, certificate, listed).await;
+        self.note_settled();
         true
     }
 

@@ -72,13 +72,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Settles one key as far as the drives that answer allow, whoever has come upon it.
     pub async fn settle_key(&self, set: SetIndex, key: &Key) -> Result<Settled> {
         let store = self.for_records();
-        match store.settle_head(set, key).await {
+        let settled = match store.settle_head(set, key).await {
             Err(Error::BucketClosing) => {
                 store.settle_in_closed_bucket(set, key).await?;
                 store.settle_head(set, key).await
             }
             settled => settled,
+        };
+        if matches!(settled, Ok(Settled::Fully)) {
+            self.note_settled();
         }
+        settled
     }
 
     /// Settles keys, some at a time.

@@ -15,7 +15,7 @@ use crate::s3::error::Failure;
 /// all that begin so. The first that fits counts.
 type Renaming = (&'static str, &'static str);
 
-const GROUPS: [(&str, MetricsPage, &[Renaming]); 11] = [
+const GROUPS: [(&str, MetricsPage, &[Renaming]); 13] = [
     ("/api/requests", Node, &[("s3_requests_", ""), ("s3_traffic_", "traffic_")]),
     ("/audit", Node, &[("audit_", "")]),
     ("/bucket/api", Bucket, &[("bucket_requests_", ""), ("bucket_traffic_", "traffic_")]),
@@ -64,6 +64,7 @@ const GROUPS: [(&str, MetricsPage, &[Renaming]); 11] = [
             ("cluster_bucket_total", "buckets_count"),
         ],
     ),
+    ("/scanner", Cluster, &[("node_scanner_", "")]),
     ("/system/cpu", Resource, &[("node_cpu_avg_load1", "load")]),
     (
         "/system/drive",
@@ -72,10 +73,22 @@ const GROUPS: [(&str, MetricsPage, &[Renaming]); 11] = [
             ("node_drive_online_total", "online_count"),
             ("node_drive_offline_total", "offline_count"),
             ("node_drive_total", "count"),
+            ("node_drive_errors_availability", "availability_errors_total"),
+            ("node_drive_errors_timeout", "timeout_errors_total"),
+            ("node_drive_io_waiting", "waiting_io"),
+            ("node_drive_latency_us", "api_latency_micros"),
             ("node_drive_", ""),
         ],
     ),
     ("/system/memory", Resource, &[("node_mem_", "")]),
+    (
+        "/system/network/internode",
+        Node,
+        &[
+            ("inter_node_traffic_sent_bytes", "sent_bytes_total"),
+            ("inter_node_traffic_received_bytes", "recv_bytes_total"),
+        ],
+    ),
     (
         "/system/process",
         Node,
@@ -91,7 +104,7 @@ const GROUPS: [(&str, MetricsPage, &[Renaming]); 11] = [
 /// Parity, which no page of version 2 has.
 const CONFIG: &str = "/cluster/config";
 /// Groups of which nothing is counted here. They are empty, so that a scrape of them is no alarm.
-const EMPTY: [&str; 9] = [
+const EMPTY: [&str; 7] = [
     "/bucket/replication",
     "/cluster/iam",
     "/debug/go",
@@ -99,8 +112,6 @@ const EMPTY: [&str; 9] = [
     "/logger/webhook",
     "/notification",
     "/replication",
-    "/scanner",
-    "/system/network/internode",
 ];
 
 /// Those below a path; of one bucket, where it ends in one.

@@ -1,0 +1,173 @@
+//! What cores know beside their requests: of their drives, of repair, of links to other nodes, and of the survey.
+//! A core tells what it has at hand. What takes time to find out is begun then, for the next who asks.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::seam::{Aside, Clock, Moment, Spawn};
+use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_net::cores::CoreMailbox;
+use basalt_net::link;
+
+use super::survey::{Survey, Surveyed};
+use super::{Figure, Teller, Text};
+use crate::node::Hosts;
+use crate::node::host::Measured;
+use crate::node::places::Places;
+use crate::object::Store;
+
+/// For so long it is believed what a file system said.
+const INODES_KEPT: Duration = Duration::from_secs(10);
+
+type Seat = (SetIndex, DriveIndex);
+
+/// Of one core, or of several that were added up.
+#[derive(Default)]
+pub(in crate::node) struct Background {
+    drives: BTreeMap<Seat, Drive>,
+    sent_bytes: u64,
+    received_bytes: u64,
+    settled: u64,
+    /// When a key was settled last, or else when the core began.
+    settled_at: Moment,
+    pub(super) surveyed: Option<Surveyed>,
+}
+
+struct Drive {
+    measured: Measured,
+    free_inodes: Option<u64>,
+}
+
+impl Background {
+    pub(in crate::node) fn add(&mut self, other: Self) {
+        self.drives.extend(other.drives);
+        self.sent_bytes += other.sent_bytes;
+        self.received_bytes += other.received_bytes;
+        self.settled += other.settled;
+        self.settled_at = self.settled_at.max(other.settled_at);
+        self.surveyed = self.surveyed.take().or(other.surveyed);
+    }
+}
+
+/// Where one core reads it.
+pub(in crate::node) struct Gauges {
+    store: Store<CoreMailbox, GlommioRuntime>,
+    places: Rc<Places>,
+    hosts: Hosts,
+    inodes: BTreeMap<Seat, Rc<Inodes>>,
+    survey: Option<Rc<Survey<CoreMailbox, GlommioRuntime>>>,
+    began: Moment,
+}
+
+#[derive(Default)]
+struct Inodes {
+    free: Cell<Option<u64>>,
+    /// A file system that hangs keeps one thread, however often metrics are read.
+    is_asked: Cell<bool>,
+}
+
+impl Gauges {
+    pub(in crate::node) fn new(
+        store: Store<CoreMailbox, GlommioRuntime>,
+        places: Rc<Places>,
+        hosts: Hosts,
+    ) -> Self {
+        let inodes = hosts.keys().map(|seat| (*seat, Rc::default())).collect();
+        let is_first = store.runtime().core() == CoreId(0);
+        let survey = is_first.then(|| Survey::new(store.clone(), places.nodes.len() as u32));
+        Self { began: store.runtime().now(), store, places, hosts, inodes, survey }
+    }
+
+    pub(in crate::node) fn read(&self, wants_survey: bool) -> Background {
+        let drives = self.hosts.iter().map(|(seat, host)| {
+            let free_inodes = host.drive().and_then(|_| self.free_inodes(*seat));
+            (*seat, Drive { measured: host.measured(), free_inodes })
+        });
+        let surveyed = self.survey.as_ref().filter(|_| wants_survey).map(|survey| {
+            survey.begin_if_due();
+            survey.surveyed()
+        });
+        let (settled, settled_at) = self.store.settled();
+        Background {
+            drives: drives.collect(),
+            sent_bytes: link::bytes_sent(),
+            received_bytes: link::bytes_received(),
+            settled,
+            settled_at: settled_at.max(self.began),
+            surveyed,
+        }
+    }
+
+    /// A block device has none.
+    fn free_inodes(&self, seat: Seat) -> Option<u64> {
+        let inodes = Rc::clone(&self.inodes[&seat]);
+        let known = inodes.free.get();
+        if !inodes.is_asked.replace(true) {
+            let directory = Path::new(&self.places.seat(seat.0, seat.1).path).join(".");
+            let runtime = self.store.runtime().clone();
+            self.store.runtime().spawn(async move {
+                let told = runtime.aside(move || rustix::fs::statvfs(directory).ok()).await;
+                inodes.free.set(told.ok().flatten().map(|told| told.f_ffree));
+                runtime.sleep(INODES_KEPT).await;
+                inodes.is_asked.set(false);
+            });
+        }
+        known
+    }
+}
+
+impl Teller<'_> {
+    pub(super) fn background(&self, all: &Background, now: Moment, text: &mut Text) {
+        for (name, help, count) in [
+            ("minio_inter_node_traffic_sent_bytes", "Bytes to other nodes.", all.sent_bytes),
+            ("minio_inter_node_traffic_received_bytes", "Bytes from them.", all.received_bytes),
+            ("basalt_settled_keys_total", "Keys that repair has left whole.", all.settled),
+        ] {
+            text.single(name, help, "counter", self.server, count);
+        }
+        let name = "minio_heal_time_last_activity_nano_seconds";
+        let idle = now.since(all.settled_at).as_nanos();
+        text.single(name, "Since repair settled a key, or the start.", "gauge", self.server, idle);
+        self.own_drives(&all.drives, text);
+    }
+
+    fn own_drives(&self, drives: &BTreeMap<Seat, Drive>, text: &mut Text) {
+        let server: (&str, &dyn Display) = ("server", &self.server);
+        let path = |seat: &Seat| &self.places.seat(seat.0, seat.1).path;
+        let figures: [Figure<Drive, Option<u64>>; 4] = [
+            ("free_inodes", "Of the drive's file system.", |one| one.free_inodes),
+            ("io_waiting", "Requests that wait for the drive.", |one| Some(one.measured.waiting)),
+            ("errors_availability", "Requests that it failed.", |one| Some(one.measured.failures)),
+            ("errors_timeout", "Times that it fell silent.", |one| Some(one.measured.silences)),
+        ];
+        for (figure, help, value) in figures {
+            let name = format!("minio_node_drive_{figure}");
+            text.family(
+                &name,
+                help,
+                if figure.starts_with("errors") { "counter" } else { "gauge" },
+            );
+            for (seat, drive) in drives {
+                if let Some(value) = value(drive) {
+                    text.sample(&name, &[server, ("drive", path(seat))], value);
+                }
+            }
+        }
+        let name = "minio_node_drive_latency_us";
+        text.family(name, "Mean of the requests that waited in the last minute.", "gauge");
+        for (seat, drive) in drives {
+            for (kind, mean) in &drive.measured.means {
+                text.sample(
+                    name,
+                    &[server, ("drive", path(seat)), ("api", kind)],
+                    mean.as_micros(),
+                );
+            }
+        }
+    }
+}
