@@ -94,6 +94,10 @@ fn steps() -> Result<Vec<Step>> {
         steps.push(Step::new(&target, &arguments));
     }
     let tool = "run --release --quiet --package xtask --example xtask --";
+    match command::find_program("prometheus") {
+        None => println!("SKIPPED: dashboards and alerts. They need Prometheus on PATH."),
+        Some(_) => steps.push(Step::new("dashboards", &format!("{tool} dashboards"))),
+    }
     steps.push(Step::new("fuzz", &format!("{tool} fuzz --inputs 30000 --seed 2 --unoptimised")));
     steps.push(Step::new("clients", &format!("{tool} clients --short")));
     steps.push(Step::new("chaos", &format!("{tool} chaos --short")));

@@ -15,6 +15,7 @@ mod chaos;
 mod ci;
 mod clients;
 mod command;
+mod dashboards;
 mod fleet;
 mod fuzz;
 mod images;
@@ -48,6 +49,8 @@ enum Task {
     Chaos(chaos::Options),
     /// Replace nodes of the released server by this one under load; no request may fail
     Upgrade(upgrade::Options),
+    /// Have Prometheus evaluate dashboards and alerts against nodes under load
+    Dashboards(dashboards::Options),
     /// Give the server's parsers and its evaluator of policies inputs that nobody would write
     Fuzz(fuzz::Options),
     /// Run many seeds of the simulation, on all cores
@@ -66,6 +69,7 @@ fn main() -> ExitCode {
         Task::Clients(options) => clients::run(&options),
         Task::Chaos(options) => chaos::run(&options),
         Task::Upgrade(options) => upgrade::run(&options),
+        Task::Dashboards(options) => dashboards::run(&options),
         Task::Fuzz(options) => fuzz::run(&options),
         Task::Sim(options) => sim::run(&options),
         Task::Images(options) => images::run(&options),
