@@ -8,6 +8,7 @@ mod action;
 mod builtin;
 mod condition;
 mod document;
+mod flaw;
 mod json;
 mod key;
 mod pattern;
@@ -17,6 +18,7 @@ mod written;
 pub use action::{Action, Scope};
 pub use builtin::BUILTIN;
 pub use document::{Effect, Home, POLICY_BYTES_MAX};
+pub use flaw::Flaw;
 pub use json::Json;
 pub use key::{Fact, Facts, Key, Kind, Name};
 pub use principal::{Caller, USER_NAMES, is_user_name};
@@ -73,12 +75,17 @@ pub enum Verdict {
 impl Policy {
     /// The reason is a phrase that says what is wrong.
     pub fn parse(text: &[u8], home: Home<'_>) -> Result<Self, String> {
+        Self::examine(text, home).map_err(|flaw| flaw.reason)
+    }
+
+    /// As [`Self::parse`], for who answers in S3's words.
+    pub fn examine(text: &[u8], home: Home<'_>) -> Result<Self, Flaw> {
         Ok(Self { statements: document::parse(text, home)? })
     }
 
     /// As [`Self::parse`], where the policy is part of a larger document.
     pub fn of_json(document: &Json, home: Home<'_>) -> Result<Self, String> {
-        Ok(Self { statements: document::read(document, home)? })
+        Ok(Self { statements: document::read(document, home).map_err(|flaw| flaw.reason)? })
     }
 
     fn verdict(&self, question: &Question<'_>) -> Verdict {

@@ -211,7 +211,9 @@ mod tests {
                         let ended = Moment(until.0 - u64::from(core.0));
                         Known::Traces(vec![(ended, core.0.to_string())])
                     }
-                    Question::Background { .. } | Question::Freeze(_) | Question::Pulse => Known::Done,
+                    Question::Background { .. } | Question::Freeze(_) | Question::Pulse => {
+                        Known::Done
+                    }
                 });
                 let wanted = Wanted { s3: true, internal: true, only_failed: false, nanos_min: 0 };
                 for _ in 0..100 {

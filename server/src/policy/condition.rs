@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
 
+use super::flaw::Flaw;
 use super::json::Json;
 use super::key::{Fact, Facts, Key, Kind, Name};
 use super::pattern::{Pattern, Syntax};
@@ -129,43 +130,55 @@ impl Condition {
         key: &str,
         values: &Json,
         variables: bool,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Flaw> {
+        let unknown = || {
+            let reason = format!("the operator {operator:?} is unknown");
+            Flaw::new(format!("Invalid Condition type : {operator}"), reason)
+        };
         let (set, rest) = match operator.split_once(':') {
             None => (Set::Single, operator),
             Some(("ForAllValues", rest)) => (Set::ForAll, rest),
             Some(("ForAnyValue", rest)) => (Set::ForAny, rest),
-            Some(_) => return Err(format!("the operator {operator:?} is unknown")),
+            Some(_) => return Err(unknown()),
         };
         let (rest, if_exists) = match rest.strip_suffix("IfExists") {
             None => (rest, false),
             Some(rest) => (rest, true),
         };
-        let (family, negated) =
-            family(rest).ok_or_else(|| format!("the operator {operator:?} is unknown"))?;
+        let (family, negated) = family(rest).ok_or_else(unknown)?;
         let is_null = matches!(family, Family::Absent);
         if is_null && (if_exists || set != Set::Single) {
-            return Err(format!("the operator {operator:?} is unknown"));
+            return Err(unknown());
         }
         let name = key;
-        let key =
-            Key::parse(name).ok_or_else(|| format!("the condition key {name:?} is unknown"))?;
+        let key = Key::parse(name).ok_or_else(|| {
+            Flaw::new(
+                "Policy has an invalid condition key",
+                format!("the condition key {name:?} is unknown"),
+            )
+        })?;
         if !is_null && (set == Set::Single) && key.kind() == Kind::Texts {
-            return Err(format!("{name} has several values: use ForAllValues or ForAnyValue"));
+            return Err(
+                format!("{name} has several values: use ForAllValues or ForAnyValue").into()
+            );
         }
         if !family.suits(&key) {
-            return Err(format!("the operator {operator} does not suit the key {name}"));
+            return Err(format!("the operator {operator} does not suit the key {name}").into());
         }
         let values = match values {
             Json::List(values) => &values[..],
             value => std::slice::from_ref(value),
         };
         if values.is_empty() {
-            return Err(format!("{operator} of {name} has no values"));
+            return Err(format!("{operator} of {name} has no values").into());
         }
         let values = values.iter().map(text_of).collect::<Option<Vec<String>>>();
         let values = values.ok_or_else(|| format!("a value of {name} is no text"))?;
-        let test = Test::parse(family, &values, variables)
-            .map_err(|error| format!("{operator} of {name}: {error}"))?;
+        let test = Test::parse(family, &values, variables).map_err(|error| Flaw {
+            summary: matches!(family, Family::Address)
+                .then(|| "Invalid IP address in Conditions".to_owned()),
+            reason: format!("{operator} of {name}: {error}"),
+        })?;
         Ok(Self { key, set, negated, if_exists, test })
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::action::{self, Action, Scope};
 use super::condition::Condition;
+use super::flaw::Flaw;
 use super::json::Json;
 use super::key::{Facts, Key, Kind};
 use super::pattern::{Pattern, Syntax};
@@ -60,42 +61,59 @@ pub(super) struct Statement {
 }
 
 /// The statements of a document.
-pub(super) fn parse(text: &[u8], home: Home<'_>) -> Result<Vec<Statement>, String> {
+pub(super) fn parse(text: &[u8], home: Home<'_>) -> Result<Vec<Statement>, Flaw> {
     if text.len() > POLICY_BYTES_MAX {
-        return Err(format!("it has {} bytes; {POLICY_BYTES_MAX} are allowed", text.len()));
+        return Err(format!("it has {} bytes; {POLICY_BYTES_MAX} are allowed", text.len()).into());
     }
-    read(&Json::parse(text)?, home)
+    let summary = match text.trim_ascii_start().first() {
+        Some(b'{') => "This policy contains invalid Json",
+        _ => "Policies must be valid JSON and the first byte must be '{'",
+    };
+    match Json::parse(text).map_err(Flaw::of(summary))? {
+        document @ Json::Object(_) => read(&document, home),
+        _ => Err(Flaw::new(summary, "the policy must be an object")),
+    }
 }
 
-pub(super) fn read(document: &Json, home: Home<'_>) -> Result<Vec<Statement>, String> {
+pub(super) fn read(document: &Json, home: Home<'_>) -> Result<Vec<Statement>, Flaw> {
     let members = members(document, "the policy", &["Version", "Id", "ID", "Statement"])?;
     let variables = match get(members, "Version") {
         None => false,
         Some(Json::Text(version)) if version == "2012-10-17" => true,
         Some(Json::Text(version)) if version == "2008-10-17" => false,
-        Some(_) => return Err("the Version must be 2012-10-17".to_owned()),
+        Some(_) => {
+            return Err(Flaw::new(
+                "The policy must contain a valid version string",
+                "the Version must be 2012-10-17",
+            ));
+        }
     };
     let (id, _) = either(members, "Id", "ID")?.unzip();
     if !matches!(id, None | Some(Json::Text(_))) {
-        return Err("the Id must be a text".to_owned());
+        return Err("the Id must be a text".into());
     }
     let listed = match get(members, "Statement") {
         Some(Json::List(list)) => &list[..],
         Some(one @ Json::Object(_)) => std::slice::from_ref(one),
-        _ => return Err("it lacks its Statement".to_owned()),
+        _ => return Err(Flaw::new("Missing required field Statement", "it lacks its Statement")),
     };
     // Of an identity it is one that allows nothing.
     if listed.is_empty() && home != Home::User {
-        return Err("it has no statements".to_owned());
+        return Err(Flaw::new(
+            "Could not parse the policy: Statement is empty!",
+            "it has no statements",
+        ));
     }
     let mut names = BTreeSet::new();
     let mut statements = Vec::with_capacity(listed.len());
     for (index, value) in listed.iter().enumerate() {
-        let (name, statement) = Statement::parse(value, home, variables)
-            .map_err(|error| format!("statement {}: {error}", index + 1))?;
+        let (name, statement) = Statement::parse(value, home, variables).map_err(|flaw| Flaw {
+            reason: format!("statement {}: {}", index + 1, flaw.reason),
+            ..flaw
+        })?;
         // Policies of identities are put together from others, with their names.
         if home != Home::User && name.is_some_and(|name| !names.insert(name)) {
-            return Err(format!("statement {}: its Sid occurs twice", index + 1));
+            return Err(format!("statement {}: its Sid occurs twice", index + 1).into());
         }
         statements.push(statement);
     }
@@ -120,43 +138,48 @@ impl Statement {
         value: &'a Json,
         home: Home<'_>,
         variables: bool,
-    ) -> Result<(Option<&'a str>, Self), String> {
+    ) -> Result<(Option<&'a str>, Self), Flaw> {
         let members = members(value, "it", &ELEMENTS)?;
         let name = match get(members, "Sid") {
             None => None,
             Some(Json::Text(name)) => Some(name.as_str()).filter(|name| !name.is_empty()),
-            Some(_) => return Err("its Sid must be a text".to_owned()),
+            Some(_) => return Err("its Sid must be a text".into()),
         };
         let effect = match get(members, "Effect") {
             Some(Json::Text(effect)) if effect == "Allow" => Effect::Allow,
             Some(Json::Text(effect)) if effect == "Deny" => Effect::Deny,
-            _ => return Err("its Effect must be Allow or Deny".to_owned()),
+            Some(Json::Text(other)) => {
+                return Err(Flaw::new(
+                    format!("Invalid effect: {other}"),
+                    "its Effect must be Allow or Deny",
+                ));
+            }
+            _ => return Err("its Effect must be Allow or Deny".into()),
         };
         let principals = match (home, either(members, "Principal", "NotPrincipal")?) {
-            (Home::Bucket(_), None) => return Err("it lacks its Principal".to_owned()),
+            (Home::Bucket(_), None) => return Err("it lacks its Principal".into()),
             (Home::User | Home::Declared, Some(_)) => {
-                return Err("a user's policy names no principals".to_owned());
+                return Err("a user's policy names no principals".into());
             }
-            (Home::Bucket(_), Some((value, negated))) => {
-                Some(Principals::parse(value, negated, effect)?)
-            }
-            (Home::User | Home::Declared, None) => None,
+            (_, named) => named,
         };
         let (listed, not_actions) =
             either(members, "Action", "NotAction")?.ok_or("it lacks its Action")?;
-        let patterns = texts(listed, "Action")?;
+        let of_action = Flaw::of("Policy has invalid action");
+        let patterns = texts(listed, "Action").map_err(of_action)?;
         let named = patterns.iter().map(|pattern| action::named(pattern, home));
-        let mut named = named.collect::<Result<Vec<_>, _>>()?;
+        let mut named = named.collect::<Result<Vec<_>, _>>().map_err(of_action)?;
         if home == Home::User {
             for actions in &mut named {
                 actions.extend(actions.clone().into_iter().filter_map(Action::of_versions));
             }
         }
+        let of_resource = Flaw::of("Policy has invalid resource");
         let needs_resource = |action: &Action| not_actions || action.scope().is_of_s3();
         let (listed, not_resources) = match either(members, "Resource", "NotResource")? {
-            Some((listed, negated)) => (texts(listed, "Resource")?, negated),
+            Some((listed, negated)) => (texts(listed, "Resource").map_err(of_resource)?, negated),
             None if named.iter().flatten().any(needs_resource) => {
-                return Err("it lacks its Resource".to_owned());
+                return Err("it lacks its Resource".into());
             }
             None => (vec!["*"], false),
         };
@@ -165,7 +188,7 @@ impl Statement {
             let name = text.strip_prefix(MASTER_KEY_PREFIX).filter(|_| home.is_identity());
             match name {
                 Some(name) => master_keys.push(master_key(text, name, variables)?),
-                None => resources.push(resource(text, home, variables)?),
+                None => resources.push(resource(text, home, variables).map_err(of_resource)?),
             }
             if *text == "*" {
                 master_keys.extend(resources.last().cloned());
@@ -173,7 +196,8 @@ impl Statement {
         }
         match home {
             Home::Bucket(bucket) if !not_actions && !not_resources => {
-                check_application(&named, &resources, bucket)?;
+                check_application(&named, &resources, bucket)
+                    .map_err(Flaw::of("Action does not apply to any resource(s) in statement"))?;
             }
             Home::User | Home::Declared if !not_actions => {
                 check_kinds(&named, &resources, &master_keys)?;
@@ -202,6 +226,9 @@ impl Statement {
             None => Vec::new(),
             Some(value) => conditions(value, home, variables)?,
         };
+        let principals =
+            principals.map(|(value, negated)| Principals::parse(value, negated, effect));
+        let principals = principals.transpose().map_err(Flaw::of("Invalid principal in policy"))?;
         let statement = Self {
             effect,
             principals,
@@ -285,17 +312,17 @@ fn check_each(named: &[BTreeSet<Action>], applies: impl Fn(&Action) -> bool) -> 
     }
 }
 
-fn conditions(value: &Json, home: Home<'_>, variables: bool) -> Result<Vec<Condition>, String> {
+fn conditions(value: &Json, home: Home<'_>, variables: bool) -> Result<Vec<Condition>, Flaw> {
     let Json::Object(operators) = value else {
-        return Err("its Condition must be an object".to_owned());
+        return Err("its Condition must be an object".into());
     };
     let mut conditions = Vec::new();
     for (operator, keys) in operators {
         let Json::Object(keys) = keys else {
-            return Err(format!("the operator {operator} must hold an object"));
+            return Err(format!("the operator {operator} must hold an object").into());
         };
         if keys.is_empty() {
-            return Err(format!("the operator {operator} has no keys"));
+            return Err(format!("the operator {operator} has no keys").into());
         }
         for (key, values) in keys {
             let operator = format!("{}{operator}", unsaid_set(operator, key, home));

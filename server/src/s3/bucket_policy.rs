@@ -16,7 +16,7 @@ use super::request::Request;
 use super::watch::Watch;
 use super::xml::Writer;
 use crate::encoding;
-use crate::policy::{Home, POLICY_BYTES_MAX, Policy};
+use crate::policy::{Flaw, Home, POLICY_BYTES_MAX, Policy};
 
 /// The setting of a bucket that holds its policy.
 pub(super) const POLICY: &str = "policy";
@@ -56,13 +56,15 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Puts a bucket under the policy that a document is.
     pub(super) async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), Failure> {
         self.store().bucket(bucket).await?;
-        let malformed = |reason: String| {
-            Failure::new(Code::MalformedPolicy, format!("The policy is not valid: {reason}."))
+        let malformed = |flaw: Flaw| {
+            let reason = format!("The policy is not valid: {}.", flaw.reason);
+            let text = flaw.summary.unwrap_or_else(|| reason.clone());
+            Failure::told(Code::MalformedPolicy, text, reason)
         };
         // Kept as plain UTF-8, which clients and all releases read.
-        let text = encoding::decode(&text).map_err(|error| malformed(error.to_string()))?;
+        let text = encoding::decode(&text).map_err(|error| malformed(error.to_string().into()))?;
         let text = Bytes::from(text);
-        let policy = Policy::parse(&text, Home::Bucket(bucket)).map_err(malformed)?;
+        let policy = Policy::examine(&text, Home::Bucket(bucket)).map_err(malformed)?;
         if policy.is_public() && self.public_access(bucket).await?.blocks_policy {
             let text = "The bucket's public access block lets nobody set a public policy.";
             return Err(Failure::new(Code::AccessDenied, text));

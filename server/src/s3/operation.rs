@@ -238,6 +238,14 @@ impl Operation {
             }
         };
         operation.ok_or_else(|| match subresource {
+            Some("uploads") if method == Method::GET && target.key.is_some() => {
+                let text = "Key is not expected for the GET method ?uploads subresource";
+                Failure::new(Code::InvalidRequest, text)
+            }
+            Some("versions") if target.key.is_some() => {
+                let text = "There is no such thing as the ?versions sub-resource for a key";
+                Failure::new(Code::InvalidRequest, text)
+            }
             Some(name) => Failure::not_implemented(&format!("{method} of '{name}'")),
             None => {
                 let text = format!("The method {method} is not allowed here.");

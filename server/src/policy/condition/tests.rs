@@ -2,7 +2,7 @@ use super::*;
 
 fn condition(operator: &str, key: &str, values: &str) -> Result<Condition, String> {
     let values = Json::parse(values.as_bytes()).expect("JSON");
-    Condition::parse(operator, key, &values, true)
+    Condition::parse(operator, key, &values, true).map_err(|flaw| flaw.reason)
 }
 
 fn facts() -> Facts {

@@ -126,8 +126,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             documents.sort_by_key(|(document, _)| *document);
             for (document, text) in documents {
                 let set = self.import_document(&bucket, document, text).await;
-                let why = set.err().map(|failure| failure.message);
-                outcome.note(&bucket, document, why.as_deref());
+                let why = set
+                    .as_ref()
+                    .err()
+                    .map(|failure| failure.detail("Reason").unwrap_or(&failure.message));
+                outcome.note(&bucket, document, why);
             }
         }
         Ok(outcome)

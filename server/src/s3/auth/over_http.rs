@@ -281,7 +281,7 @@ fn a_policy_is_put_got_and_deleted() {
     for (wrong, reason) in malformed {
         let answer = world.ask("PUT", "/bucket?policy", &[], wrong.as_bytes());
         refused(&answer, 400, "MalformedPolicy");
-        assert!(answer.element("Message").contains(reason), "{answer:?}");
+        assert!(answer.element("Reason").contains(reason), "{answer:?}");
     }
     let long = format!("{text}{}", " ".repeat(20 << 10));
     refused(&world.ask("PUT", "/bucket?policy", &[], long.as_bytes()), 400, "EntityTooLarge");

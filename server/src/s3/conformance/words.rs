@@ -229,3 +229,32 @@ fn a_preflight_that_nobody_can_answer_is_told_why() {
     }
     assert_eq!(ask(page, "GET", "x-amz-date, range").status, 200);
 }
+
+#[test]
+fn flaws_of_a_policy_are_told_by_their_kind() {
+    let world = world();
+    let good = r#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::bucket/*", "Condition": {"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}}}"#;
+    for (right, wrong, message) in [
+        ("}}}}", "", "This policy contains invalid Json"),
+        ("Allow", "Let", "Invalid effect: Let"),
+        (r#""*""#, "[]", "Invalid principal in policy"),
+        ("GetObject", "GetThing", "Policy has invalid action"),
+        ("bucket", "other", "Policy has invalid resource"),
+        ("/*", "", "Action does not apply to any resource(s) in statement"),
+        ("IpAddress", "Near", "Invalid Condition type : Near"),
+        ("SourceIp", "Place", "Policy has an invalid condition key"),
+        ("10.0.0.0", "ten", "Invalid IP address in Conditions"),
+    ] {
+        let answer = world.ask("PUT", "/bucket?policy", &[], good.replace(right, wrong).as_bytes());
+        says(&answer, 400, "MalformedPolicy", message);
+    }
+}
+
+#[test]
+fn a_key_has_no_listings() {
+    let world = world();
+    for target in ["/bucket/key?uploads", "/bucket/key?versions"] {
+        refused(&world.ask("GET", target, &[], b""), 400, "InvalidRequest");
+    }
+}

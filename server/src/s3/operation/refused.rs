@@ -142,7 +142,7 @@ pub(super) fn check_version(operation: Operation, query: &Query) -> Result<(), F
 pub(super) fn check_part(operation: Operation, query: &Query) -> Result<(), Failure> {
     match (operation, query.get("partNumber")) {
         (Operation::PutObject | Operation::CopyObject | Operation::DeleteObject, Some(number)) => {
-            let text = "A part number needs the uploadId of its upload.";
+            let text = "This operation does not accept partNumber without uploadId";
             Err(Failure::argument("partNumber", number, text))
         }
         _ => Ok(()),
