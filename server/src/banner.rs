@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use crate::config::ServerConfig;
+use crate::console::Site;
 use crate::credentials::{Credentials, Origin};
 use crate::memory::Budget;
 use crate::topology::capacity;
@@ -42,6 +43,10 @@ pub fn text(config: &ServerConfig, memory: Budget) -> String {
     let endpoints = endpoints(config.scheme(), config.listen);
     if !config.output.anonymous {
         let _ = writeln!(out, "Endpoint:   {}", endpoints.join("  "));
+        if let Some(address) = config.console.as_ref().and_then(Site::listening) {
+            let urls = self::endpoints(config.scheme(), address);
+            let _ = writeln!(out, "Console:    {}", urls.join("  "));
+        }
     }
     storage(&mut out, config);
     let _ = writeln!(
@@ -269,6 +274,7 @@ mod tests {
             public_metrics: false,
             domains: Default::default(),
             public_url: Default::default(),
+            console: None,
             output: Output::default(),
         }
     }

@@ -91,7 +91,7 @@ pub struct Server {
     /// Where clients connect [default: :9000]
     #[arg(long, value_name = "HOST:PORT")]
     pub address: Option<String>,
-    /// Where browsers connect; accepted, but this release has no console yet
+    /// Where the console listens; by default on a spare port
     #[arg(long, value_name = "HOST:PORT")]
     pub console_address: Option<String>,
     /// Where other nodes connect, if not where clients do; all nodes need the same port for it

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::cli::{Global, Server};
 use crate::cluster::Cluster;
+use crate::console::Site;
 use crate::credentials::sealing::Sealing;
 use crate::credentials::{self, Credentials};
 use crate::doubt::{self, Doubt, Matter};
@@ -43,8 +44,8 @@ pub struct Settings {
     pub surroundings: Surroundings,
     pub certificates: Option<Certificates>,
     pub authorities: Authorities,
-    /// Asked for, though nothing listens there in this release.
-    pub console: Option<SocketAddr>,
+    /// `None`: it is switched off.
+    pub console: Option<Site>,
     /// Requests may be signed by version 2 too.
     pub takes_version_2: bool,
     /// `None`: the first start makes some. Given where there are several nodes.
@@ -87,6 +88,7 @@ pub struct ServerConfig {
     pub wrapping: WrappingKeys,
     pub users: Vec<User>,
     pub listen: SocketAddr,
+    pub console: Option<Site>,
     pub certificates: Option<Certificates>,
     pub authorities: Authorities,
     pub takes_version_2: bool,
@@ -144,9 +146,7 @@ impl Settings {
         let set_drives: Vec<usize> = topology.sets().map(<[Place]>::len).collect();
         let adjustable = Adjustable::decide(&set_drives, environment)?;
         warn_of_parity(&topology, &adjustable.parity, &mut warnings);
-        if console.is_some() {
-            warnings.push("this release has no console; --console-address has no effect".into());
-        }
+        let console = Site::decide((console, listen), &topology, environment, &mut warnings);
         let (certificates, authorities) =
             certificates::find(global.certs_dir.as_deref(), environment.home())?;
         certificates::check_scheme(&topology, certificates.as_ref())?;

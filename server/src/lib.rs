@@ -9,6 +9,7 @@ pub mod banner;
 pub mod cli;
 pub mod cluster;
 pub mod config;
+pub mod console;
 pub mod credentials;
 pub mod doubt;
 mod encoding;

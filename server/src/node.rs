@@ -7,6 +7,7 @@
 
 mod alone;
 pub mod bay;
+mod console;
 mod door;
 pub mod drives;
 pub(crate) mod ending;
@@ -379,6 +380,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let seen = (overview.clone(), witness, frost);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages);
     let telling = systemd::tell_forever(gathering.clone(), overview.clone());
+    let sampled = (gathering.clone(), overview.clone());
     runtime.spawn(following::follow(store, overview, server.clone(), adjusted));
     gathering.attach(inlets.words, {
         let (server, hosts, index_bytes_max) =
@@ -407,6 +409,9 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let door = Door::new(&runtime, &shared.config, server, for_peers, stopped.clone());
     let opened = door.and_then(|door| {
         open_door(&door, &shared, inlets.clients, inlets.peers)?;
+        if let (CoreId(0), Some(site)) = (core, &shared.config.settings.console) {
+            console::open(&runtime, site, &door, sampled);
+        }
         Ok(door)
     });
     let door = match opened {

@@ -6,7 +6,7 @@
 //! `tagging`, `tarball`, `deletion`, `bucket_policy`, `configuration`, `post` (forms) and `unset`. `body` is the
 //! only way to a request's bytes; it decodes and verifies. `monitoring` answers health and metrics,
 //! `administration` lets root ask what `crate::admin` tells, `tally` counts, `traced` notes what operators look at.
-//! `error` is the only place where errors become S3 codes.
+//! `console` is a client of all that, on a port of its own. `error` is the only place where errors become S3 codes.
 //!
 //! Nothing here is `Send`: a [`Server`] is one core's.
 
@@ -23,6 +23,7 @@ mod configuration;
 #[cfg(test)]
 mod conformance;
 mod connection;
+mod console;
 mod copy;
 mod cors;
 mod date;
@@ -75,6 +76,7 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::admin;
 use crate::admin::onlooking::Look;
+use crate::console::Site;
 use crate::identity::{Identities, WrappingKeys};
 use crate::object::Store;
 use crate::outgoing::{Dialer, Runner};
@@ -85,6 +87,7 @@ use crate::users::User;
 use crate::webhook::{Part, Webhooks};
 
 pub use auth::Credentials;
+pub(crate) use console::Console;
 pub(crate) use date::{iso, precise};
 pub use hosts::Domains;
 pub use location::PublicUrl;
@@ -113,6 +116,7 @@ pub struct Settings {
     /// How clients speak to this server: `http` or `https`.
     pub scheme: &'static str,
     pub public_url: PublicUrl,
+    pub console: Option<Site>,
     /// Names this server in its answers.
     pub host_id: String,
     pub patience: Patience,
@@ -161,6 +165,7 @@ struct Inner<M: Mailbox, R: Runtime> {
     policies: auth::Policies,
     scheme: &'static str,
     public_url: PublicUrl,
+    console: Option<Site>,
     host_id: String,
     patience: Patience,
     domains: Domains,
@@ -211,6 +216,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             policies: auth::Policies::default(),
             scheme: configured.scheme,
             public_url: configured.public_url,
+            console: configured.console,
             host_id: configured.host_id,
             patience: configured.patience,
             domains: configured.domains,

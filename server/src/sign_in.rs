@@ -158,7 +158,7 @@ fn misconfigured(section: &str, cause: impl Into<String>, remedy: &str) -> Refus
 }
 
 /// A switch as MinIO writes it.
-fn is_on(text: &str) -> Result<bool, String> {
+pub(crate) fn is_on(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "on" | "true" | "1" | "enable" | "enabled" | "yes" => Ok(true),
         "off" | "false" | "0" | "disable" | "disabled" | "no" => Ok(false),

@@ -22,7 +22,7 @@ fn defaults() {
     let settings = decide(&["/data{1...4}"], &[]).unwrap();
     assert_eq!(settings.listen.port(), 9000);
     assert!(settings.listen.ip().is_unspecified());
-    assert_eq!(settings.console, None);
+    assert_eq!(settings.console.as_ref().unwrap().named, None);
     assert_eq!(settings.adjustable.region, None);
     assert_eq!(settings.credentials, None);
     assert_eq!(settings.adjustable.parity, [ClassParity { standard: 2, reduced_redundancy: 1 }]);
@@ -45,11 +45,11 @@ fn the_environment_file_of_a_minio_unit_works_untouched() {
     let settings = decide(&on_argv, &variables).unwrap();
     assert_eq!(settings.topology.drives().count(), 8);
     assert_eq!(settings.listen.port(), 9100);
-    assert_eq!(settings.console.unwrap().port(), 9101);
+    assert_eq!(settings.console.unwrap().named.unwrap().port(), 9101);
     assert_eq!(settings.adjustable.region.as_deref(), Some("eu-west-7"));
     assert_eq!(settings.adjustable.parity, [ClassParity { standard: 3, reduced_redundancy: 2 }]);
     assert_eq!(settings.credentials.unwrap().user, "operator");
-    assert_eq!(settings.warnings.len(), 1, "the console: {:?}", settings.warnings);
+    assert!(settings.warnings.is_empty(), "{:?}", settings.warnings);
 }
 
 #[test]
@@ -225,6 +225,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
         .collect();
     ServerConfig {
         public_url: PublicUrl::default(),
+        console: None,
         sets: seats(&settings.topology, this, drives),
         cluster: None,
         topology: settings.topology,

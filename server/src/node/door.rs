@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::runtime::GlommioRuntime;
-use basalt_engine::runtime::net::TcpStream;
+use basalt_engine::runtime::net::{Listener, TcpStream};
 use basalt_engine::runtime::post::Inlet;
 use basalt_engine::runtime::spread::{Guest, Spread};
 use basalt_engine::seam::{Clock, Spawn};
@@ -20,6 +20,7 @@ use super::peering::{Caller, Serving};
 use super::secure::Acceptor;
 use super::stream::HttpStream;
 use super::{CoreServer, NodeConfig};
+use crate::s3::Console;
 
 /// Connections that one core serves at the same time, and how many more it tells to come later;
 /// what comes on top of those is closed at once.
@@ -109,6 +110,29 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
             });
         })?;
         Ok(())
+    }
+
+    /// Browsers count among the clients of this core.
+    pub(super) fn serve_console(&self, listener: Listener, console: Rc<Console>) {
+        let door = self.clone();
+        listener.serve(&self.runtime, move |stream| {
+            let client = Counted::of(&door.clients);
+            if Admission::of(door.clients.get()) == Admission::Served {
+                door.runtime.spawn(door.clone().enter_console(Rc::clone(&console), stream, client));
+            }
+        });
+    }
+
+    async fn enter_console(self, console: Rc<Console>, stream: TcpStream, _client: Counted) {
+        let (from, grant) = (stream.peer_address().ip(), self.buffers.grant());
+        let (server, bytes) = (&self.server, grant.buffer_bytes());
+        let Some(acceptor) = &self.acceptor else {
+            let stream = HttpStream::new(stream);
+            return server.serve_console(&console, (stream, from), bytes, self.stopped).await;
+        };
+        if let Some(stream) = acceptor.accept(stream).await {
+            server.serve_console(&console, (stream, from), bytes, self.stopped).await;
+        }
     }
 
     /// `client` counts it among the clients, until it has proved to be a peer.

@@ -24,7 +24,7 @@ use hyper::service::{HttpService, service_fn};
 
 use super::tally::Tally;
 use super::watch::{Verdict, Watch};
-use super::{Patience, Server};
+use super::{Console, Patience, Server};
 
 /// What is longer is not read to its end, and refused without S3's words. S3's own limits, which
 /// are lower, are the service's.
@@ -63,6 +63,30 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
+    /// As [`Self::serve_connection`], on the port of the console.
+    pub(crate) async fn serve_console<S>(
+        &self,
+        console: &Rc<Console>,
+        (stream, peer): (S, IpAddr),
+        buffer_bytes: usize,
+        stop: impl Future<Output = ()>,
+    ) where
+        S: Read + Write + Unpin + 'static,
+    {
+        let watch = &Rc::new(Watch::new(self.inner.runtime.clone(), self.inner.patience));
+        let service = service_fn(|request: http::Request<Incoming>| {
+            watch.request_begins();
+            async move { Ok(self.respond_as_console(console, request, peer, watch).await) }
+        });
+        let store = self.store().clone();
+        let seen = Seen {
+            watch: Rc::clone(watch),
+            tally: Rc::clone(&self.inner.tally),
+            lacks_room: Box::new(move || store.lacks_room_to_read()),
+        };
+        serve(stream, &self.inner.runtime, seen, buffer_bytes, service, stop).await;
+    }
+
     /// Tells one request on `stream` that there are too many connections, and closes it.
     pub async fn turn_away<S>(&self, stream: S, peer: IpAddr, stop: impl Future<Output = ()>)
     where

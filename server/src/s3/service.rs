@@ -168,6 +168,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         {
             return self.tell(question, &headers, arrival).await;
         }
+        if hosted.is_none()
+            && let Some(answer) = self.way_to_console(method, uri, &headers)
+        {
+            return Ok(answer);
+        }
         if let Some(step) = Step::of(method, uri).filter(|_| hosted.is_none()) {
             return self.sign_in_browser(step, uri, &headers, arrival).await;
         }

@@ -65,7 +65,6 @@ impl SigningKey {
         self.0.clone().chain_update(text).verify_slice(signature).is_ok()
     }
 
-    #[cfg(test)]
     pub(super) fn sign(&self, text: &str) -> [u8; 32] {
         self.0.clone().chain_update(text).finalize().into_bytes().into()
     }

@@ -15,6 +15,7 @@ mod chaos;
 mod ci;
 mod clients;
 mod command;
+mod console;
 mod fleet;
 mod fuzz;
 mod images;
@@ -44,6 +45,8 @@ enum Task {
     Ci(ci::Options),
     /// Run real S3 clients against a server of its own, or against a running one
     Clients(clients::Options),
+    /// Check and build the pages of the console, and use them in a headless Chromium
+    Console(console::Options),
     /// Lose drives and kill the server under load; nothing acknowledged may be lost
     Chaos(chaos::Options),
     /// Replace nodes of the released server by this one under load; no request may fail
@@ -64,6 +67,7 @@ fn main() -> ExitCode {
     let outcome = match Cli::parse().task {
         Task::Ci(options) => ci::run(&options),
         Task::Clients(options) => clients::run(&options),
+        Task::Console(options) => console::run(&options),
         Task::Chaos(options) => chaos::run(&options),
         Task::Upgrade(options) => upgrade::run(&options),
         Task::Fuzz(options) => fuzz::run(&options),

@@ -5,6 +5,7 @@ use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 
 use super::{Claimant, Head, Kind};
+use crate::identity::Secret;
 use crate::policy::is_user_name;
 use crate::s3::Server;
 use crate::s3::error::Failure;
@@ -41,6 +42,17 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         access_key: &str,
     ) -> Result<Option<Claimant>, Failure> {
         self.look_up(Some(Named { access_key, token: None })).await
+    }
+
+    /// The secret that a signature by this access key and session token would be verified with, and when it ends.
+    pub(in crate::s3) async fn secret_of(
+        &self,
+        (access_key, token): (&str, Option<&str>),
+    ) -> Result<Option<(Secret, Option<u64>)>, Failure> {
+        let claimant = self.look_up(Some(Named { access_key, token })).await?;
+        let expires_ms = claimant.as_ref().and_then(|one| one.subject.expires_ms);
+        let found = self.inner.gate.users.find(access_key, claimant.as_ref(), token.is_some());
+        Ok(found.ok().map(|(_, secret)| (Secret::new(secret), expires_ms)))
     }
 
     async fn look_up(&self, named: Option<Named<'_>>) -> Result<Option<Claimant>, Failure> {

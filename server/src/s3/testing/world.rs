@@ -102,6 +102,7 @@ impl World {
     ) -> Self {
         let TestStore { simulation, runtime, mailbox, store } = store;
         let mut settings = Settings {
+            console: None,
             credentials: Credentials::new(ACCESS, SECRET),
             basis: Arc::new(Basis::new(vec![usize::from(DRIVES)], Environment::of(&[]))),
             wrapping: WrappingKeys::new([7; 32], Vec::new()),

@@ -1,7 +1,7 @@
 //! The two requests by which a browser signs in at a provider of OpenID Connect and gets temporary credentials.
 //!
 //! Any node answers either: what lies between them is a cookie that is sealed with the deployment's key. It lets nobody
-//! in by itself, and no other request goes by it.
+//! in by itself, and no other request goes by it. The console takes the same two steps, and its page keeps what is sealed.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -9,19 +9,28 @@ use http::header::{COOKIE, SET_COOKIE};
 use http::{HeaderMap, Method, Uri};
 
 use super::{SECONDS_MAX, Wanted, invalid, pages};
-use crate::identity::{Keys, Secret};
+use crate::identity::{Keys, Secret, Temporary};
 use crate::s3::Server;
 use crate::s3::answer::{self, Answer};
 use crate::s3::auth::Arrival;
 use crate::s3::error::{Code, Failure};
 use crate::s3::target::{Query, Target};
+use crate::sign_in::Guest;
 use crate::sign_in::openid::{Attempt, Brought, Client, Provider};
 
 pub(super) const BEGINNING: &str = "/minio/sign-in";
 /// As with MinIO. No bucket can have this name.
-const RETURN: &str = "/oauth_callback";
+pub(in crate::s3) const RETURN: &str = "/oauth_callback";
 /// Of the cookie, and what its value is sealed for.
 const NAME: &str = "basalt-sign-in";
+/// What the state of a sign-in begins with that the console began.
+const OF_CONSOLE: &str = "console-";
+
+/// Of the query that a browser comes back with. A provider may know the address of either port alone.
+pub(in crate::s3) fn is_of_console(query: &str) -> bool {
+    let mut states = query.split('&').filter_map(|pair| pair.strip_prefix("state="));
+    states.any(|state| state.starts_with(OF_CONSOLE))
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::s3) enum Step {
@@ -106,9 +115,55 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         headers: &HeaderMap,
         arrival: Arrival,
     ) -> Result<Answer<M, R>, Failure> {
-        let (keys, now_ms) = (self.inner.identities.keys().await?, arrival.now_ms);
+        let keys = self.inner.identities.keys().await?;
+        let (guest, made) = self.redeem(offered, attempts(headers, &keys), query, arrival).await?;
+        let mut answer = pages::credentials(&guest, &made);
+        answer::set(&mut answer, SET_COOKIE, &cookie("", 0));
+        Ok(answer)
+    }
+
+    /// Where the console sends a browser, and the attempt, sealed for this purpose.
+    pub(in crate::s3) async fn begin_for_console(
+        &self,
+        name: &str,
+        back: String,
+        purpose: &str,
+    ) -> Result<(String, String), Failure> {
+        let providers = self.inner.identities.providers().await?;
+        let named = providers.openid.iter().find(|one| one.client.is_offered && one.name == name);
+        let provider = named.ok_or_else(|| invalid("No identity provider has this name."))?;
+        let back = provider.client.redirect_uri.clone().unwrap_or(back);
+        let attempt = Attempt::new(provider, back, self.inner.runtime.wall().0).marked(OF_CONSOLE);
+        let url = self.inner.verifier.way_there(provider, &attempt).await?;
+        let attempt = Secret::new(serde_json::to_string(&attempt).expect("texts and a number"));
+        Ok((url, self.inner.identities.keys().await?.seal(purpose, &attempt)))
+    }
+
+    pub(in crate::s3) async fn end_for_console(
+        &self,
+        (purpose, sealed): (&str, &str),
+        query: &Query,
+        arrival: Arrival,
+    ) -> Result<Temporary, Failure> {
+        let providers = self.inner.identities.providers().await?;
+        let offered: Vec<&Provider> =
+            providers.openid.iter().filter(|one| one.client.is_offered).collect();
+        let opened = self.inner.identities.keys().await?.open(purpose, sealed);
+        let attempt = opened.and_then(|opened| serde_json::from_str(opened.reveal()).ok());
+        Ok(self.redeem(&offered, attempt.into_iter(), query, arrival).await?.1)
+    }
+
+    /// Credentials for the code in `query`, if one of the attempts awaits it.
+    async fn redeem(
+        &self,
+        offered: &[&Provider],
+        mut attempts: impl Iterator<Item = Attempt>,
+        query: &Query,
+        arrival: Arrival,
+    ) -> Result<(Guest, Temporary), Failure> {
+        let now_ms = arrival.now_ms;
         let state = query.get("state").unwrap_or_default();
-        let attempt = attempts(headers, &keys).find(|one| one.awaits(state, now_ms)).ok_or_else(|| {
+        let attempt = attempts.find(|one| one.awaits(state, now_ms)).ok_or_else(|| {
             let text = "This sign-in is over, or was begun in another browser or at another address than this one.";
             Failure::new(Code::AccessDenied, text)
         })?;
@@ -129,9 +184,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let seconds = ends_ms.saturating_sub(self.inner.runtime.wall().0) / 1000;
         let wanted = Wanted { seconds: None, policy: None };
         let made = self.make_for(&guest, seconds.min(SECONDS_MAX), &wanted, arrival).await?;
-        let mut answer = pages::credentials(&guest, &made);
-        answer::set(&mut answer, SET_COOKIE, &cookie("", 0));
-        Ok(answer)
+        Ok((guest, made))
     }
 }
 

@@ -13,7 +13,7 @@ use crate::s3::auth::{Arrival, check_guest};
 use crate::s3::error::{Code, Failure};
 use crate::s3::target::Query;
 use crate::sign_in::openid::{Grants, Provider, Shown};
-use crate::sign_in::{Guest, Providers, Source};
+use crate::sign_in::{self, Guest, Providers, Source};
 
 /// Session tokens come back in a header, and all headers of a request have 8 KiB.
 const TOKEN_BYTES_MAX: usize = 6 << 10;
@@ -86,6 +86,27 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let (root, result) =
             ("AssumeRoleWithLDAPIdentityResponse", "AssumeRoleWithLDAPIdentityResult");
         Ok(answer::xml(document(root, result, &made, |_| {})))
+    }
+
+    /// `None`: there is no directory, or it does not know this name with this password.
+    pub(in crate::s3) async fn let_in_to_console(
+        &self,
+        shown: (&str, &str),
+        seconds: u64,
+        arrival: Arrival,
+    ) -> Result<Option<Temporary>, Failure> {
+        let providers = self.inner.identities.providers().await?;
+        let is_filled = !shown.0.is_empty() && !shown.1.is_empty();
+        let Some(directory) = providers.ldap.as_ref().filter(|_| is_filled) else {
+            return Ok(None);
+        };
+        let found = self.inner.directories.guest(directory, shown, arrival.peer).await;
+        let guest = match found {
+            Err(sign_in::Error::Refused(_)) => return Ok(None),
+            found => found?,
+        };
+        let wanted = Wanted { seconds: None, policy: None };
+        self.make_for(&guest, seconds, &wanted, arrival).await.map(Some)
     }
 
     /// Whoever has no policy at all is told so here, and not by each request.

@@ -35,13 +35,18 @@ pub(super) fn redirect<M: Mailbox, R: Runtime>(to: &str) -> Answer<M, R> {
     answer
 }
 
-pub(super) fn credentials<M: Mailbox, R: Runtime>(guest: &Guest, made: &Temporary) -> Answer<M, R> {
-    let who = match guest.says.get("jwt:preferred_username").or(guest.says.get("jwt:email")) {
+/// What a person is called where that is shown.
+pub(in crate::s3) fn name_of(guest: &Guest) -> &str {
+    let names = ["jwt:preferred_username", "jwt:email", "ldap:username"];
+    match names.iter().find_map(|name| guest.says.get(*name)) {
         Some(Said::Text(name)) => name.as_str(),
         _ => guest.source.subject(),
-    };
+    }
+}
+
+pub(super) fn credentials<M: Mailbox, R: Runtime>(guest: &Guest, made: &Temporary) -> Answer<M, R> {
     let [who, access_key, secret, token] =
-        [who, &made.access_key, made.secret.reveal(), &made.token].map(escape);
+        [name_of(guest), &made.access_key, made.secret.reveal(), &made.token].map(escape);
     let content = format!(
         "<p>These credentials of <b>{who}</b> are good until {}. They are shown this once.</p>\n<pre>\n\
          export AWS_ACCESS_KEY_ID={access_key}\n\

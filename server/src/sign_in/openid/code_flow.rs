@@ -67,6 +67,11 @@ impl Attempt {
         Self { provider: provider.fingerprint(), redirect_uri, state, nonce, verifier, ends_ms }
     }
 
+    /// Its state begins with `mark`, by which it is told from others before it is opened.
+    pub fn marked(self, mark: &str) -> Self {
+        Self { state: format!("{mark}{}", self.state), ..self }
+    }
+
     pub fn awaits(&self, state: &str, now_ms: u64) -> bool {
         now_ms < self.ends_ms && Secret::new(state) == Secret::new(self.state.as_str())
     }

@@ -1,0 +1,93 @@
+// Named policies, which users and groups are given.
+
+import { Plus, ShieldCheck, Trash2 } from "lucide-preact";
+import { admin } from "../api/admin";
+import { may } from "../api/session";
+import { indented } from "../format";
+import { useLoad } from "../state";
+import { FormDialog, confirmDeletion, show } from "../ui/dialog";
+import { Field, type Values } from "../ui/form";
+import { Badges, Button, Empty, IconButton, Page } from "../ui/parts";
+import { List, actions } from "../ui/table";
+import { PolicyEditor } from "./editor";
+import { type Policy, policies, policyNames } from "./identities";
+
+const ACTIONS_SHOWN = 4;
+
+function allowed(policy: Policy): string[] {
+  const allowing = [policy.Statement ?? []].flat().filter((one) => one.Effect === "Allow");
+  const all = [...new Set(allowing.flatMap((one) => one.Action ?? "all but some"))];
+  const more = all.splice(ACTIONS_SHOWN).length;
+  return more > 0 ? [...all, `${more} more`] : all;
+}
+
+export function Policies() {
+  const remove = (name: string) =>
+    confirmDeletion(
+      `policy ${name}`,
+      "No user or group may have it any more. A built-in policy comes back as it was at first.",
+      () => admin("DELETE", "remove-canned-policy", { name }),
+    );
+  return (
+    <Page
+      title="Policies"
+      about="What users and groups may do."
+      actions={
+        may("CreatePolicy") && (
+          <Button kind="primary" icon={Plus} onClick={() => show(<PolicyForm />)}>
+            Create policy
+          </Button>
+        )
+      }
+    >
+      <List
+        label="Policies"
+        load={useLoad(policies)}
+        name={([name]) => name}
+        empty={<Empty icon={ShieldCheck} title="No policies" />}
+        columns={[
+          [
+            "Name",
+            ([name, policy]) => (
+              <button
+                class="name"
+                onClick={() => show(<PolicyForm name={name} document={indented(policy)} />)}
+              >
+                <ShieldCheck />
+                {name}
+              </button>
+            ),
+          ],
+          ["Allows", ([, policy]) => <Badges of={allowed(policy)} />, "minor"],
+          actions<[string, Policy]>(
+            ([name]) =>
+              may("DeletePolicy") && (
+                <IconButton icon={Trash2} label={`Delete ${name}`} onClick={() => remove(name)} />
+              ),
+          ),
+        ]}
+      />
+    </Page>
+  );
+}
+
+function PolicyForm(props: { name?: string; document?: string }) {
+  const save = async (values: Values) => {
+    const name = props.name ?? values.text("name").trim();
+    if (!props.name && (await policyNames()).includes(name))
+      throw new Error("A policy of this name exists already.");
+    await admin("PUT", "add-canned-policy", { name }, values.text("policy"));
+  };
+  return (
+    <FormDialog
+      title={props.name ? `Policy ${props.name}` : "Create policy"}
+      verb={props.name ? "Save" : "Create"}
+      shape="wide"
+      done="Policy saved"
+      onSubmit={save}
+    >
+      {!props.name && <Field label="Name" name="name" required />}
+      <PolicyEditor initial={props.document} />
+    </FormDialog>
+  );
+}

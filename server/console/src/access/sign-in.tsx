@@ -1,0 +1,87 @@
+// Signing in, and changing one's own secret.
+
+import { LogIn } from "lucide-preact";
+import { useLayoutEffect } from "preact/hooks";
+import { admin } from "../api/admin";
+import { type Standing, signIn, signInAt, standing } from "../api/session";
+import { FormDialog } from "../ui/dialog";
+import { Field, type Values, useSubmit } from "../ui/form";
+import { Button, Problem } from "../ui/parts";
+
+export const Brand = () => (
+  <span class="brand">
+    <img src="icon.svg" alt="" />
+    Basalt
+  </span>
+);
+
+export function SignIn({ providers = [], error }: Standing) {
+  const form = useSubmit((values) =>
+    signIn({ name: values.text("name").trim(), secret: values.text("secret") }),
+  );
+  const leave = (name: string) =>
+    signInAt(name).catch((error) => standing.set({ providers, error }));
+  useLayoutEffect(() => {
+    document.title = "Sign in · Basalt";
+    document.querySelector("input")!.focus();
+  }, []);
+  return (
+    <main class="sign-in">
+      <Brand />
+      <form class="card stack" onSubmit={form.onSubmit}>
+        <h1>Sign in</h1>
+        <Field label="User or access key" name="name" autocomplete="username" required />
+        <Field
+          label="Password or secret key"
+          name="secret"
+          type="password"
+          autocomplete="current-password"
+          required
+        />
+        {!form.isBusy && <Problem error={form.error ?? error} />}
+        <button class="button primary" aria-disabled={form.isBusy}>
+          Sign in
+        </button>
+        {providers.length > 0 && <p class="or">or</p>}
+        {providers.map(({ name, title }) => (
+          <Button icon={LogIn} onClick={() => leave(name)}>
+            Continue with {title.replace(/^identity_openid:?/, "") || "OpenID"}
+          </Button>
+        ))}
+      </form>
+      {!isSecureContext && (
+        <small>This connection is not encrypted. Use it on a network that you trust.</small>
+      )}
+    </main>
+  );
+}
+
+export function OwnSecret({ name }: { name: string }) {
+  const change = async (values: Values) => {
+    const secret = values.text("secret");
+    if (secret !== values.text("again")) throw new Error("The two new secrets differ.");
+    await signIn({ name, secret: values.text("present") });
+    await admin("PUT", "add-user", { accessKey: name }, { secretKey: secret, status: "enabled" });
+    await signIn({ name, secret });
+  };
+  return (
+    <FormDialog title="Change your secret" done="Secret changed" onSubmit={change}>
+      <Field
+        label="Present secret"
+        name="present"
+        type="password"
+        autocomplete="current-password"
+        required
+      />
+      <Field
+        label="New secret"
+        name="secret"
+        type="password"
+        minLength={8}
+        required
+        hint="Your other sessions and the links that you have shared end."
+      />
+      <Field label="New secret again" name="again" type="password" required />
+    </FormDialog>
+  );
+}

@@ -1,0 +1,136 @@
+// Users: their secrets, policies and groups.
+
+import { KeyRound, Plus, Trash2, User as Person } from "lucide-preact";
+import { admin } from "../api/admin";
+import { may } from "../api/session";
+import { href, useLoad } from "../state";
+import { FormDialog, confirmDeletion, show } from "../ui/dialog";
+import { Check, Choices, Field, type Values } from "../ui/form";
+import { Badges, Button, Empty, Enabled, IconButton, Page } from "../ui/parts";
+import { List, actions } from "../ui/table";
+import {
+  type User,
+  groupNames,
+  join,
+  leave,
+  names,
+  policyNames,
+  setPolicies,
+  users,
+  without,
+} from "./identities";
+
+export function Users() {
+  const remove = (name: string) =>
+    confirmDeletion(
+      `user ${name}`,
+      "Its access keys and sessions end with it. Its objects stay.",
+      () => admin("DELETE", "remove-user", { accessKey: name }),
+    );
+  return (
+    <Page
+      title="Users"
+      about="People and programs that sign in with a secret of their own."
+      actions={
+        may("CreateUser") && (
+          <Button kind="primary" icon={Plus} onClick={() => show(<UserForm />)}>
+            Create user
+          </Button>
+        )
+      }
+    >
+      <List
+        label="Users"
+        load={useLoad(users)}
+        name={(user) => user.name}
+        empty={
+          <Empty icon={Person} title="No users yet">
+            Create one for each person or program, and keep root for emergencies.
+          </Empty>
+        }
+        columns={[
+          [
+            "Name",
+            (user) => (
+              <button class="name" onClick={() => show(<UserForm user={user} />)}>
+                <Person />
+                {user.name}
+              </button>
+            ),
+          ],
+          ["Status", (user) => <Enabled is={user.status === "enabled"} />],
+          ["Policies", (user) => <Badges of={names(user.policyName)} />, "minor"],
+          ["Groups", (user) => <Badges of={user.memberOf ?? []} />, "minor"],
+          actions<User>(({ name }) => (
+            <>
+              <a
+                class="icon-button"
+                href={href("keys", { user: name })}
+                aria-label={`Access keys of ${name}`}
+                title="Access keys"
+              >
+                <KeyRound />
+              </a>
+              {may("DeleteUser") && (
+                <IconButton icon={Trash2} label={`Delete ${name}`} onClick={() => remove(name)} />
+              )}
+            </>
+          )),
+        ]}
+      />
+    </Page>
+  );
+}
+
+function UserForm({ user }: { user?: User }) {
+  const [policies, groups] = [names(user?.policyName), user?.memberOf ?? []];
+  const save = async (values: Values) => {
+    const [accessKey, secretKey] = [
+      user?.name ?? values.text("name").trim(),
+      values.text("secret"),
+    ];
+    const status = values.has("enabled") ? "enabled" : "disabled";
+    // The API would give that user another secret.
+    if (!user && (await users()).some(({ name }) => name === accessKey))
+      throw new Error("A user of this name exists already.");
+    if (secretKey) await admin("PUT", "add-user", { accessKey }, { secretKey, status });
+    else if (status !== user?.status) await admin("PUT", "set-user-status", { accessKey, status });
+    await setPolicies(accessKey, false, policies, values.list("policies"));
+    for (const group of without(values.list("groups"), groups)) await join(group, [accessKey]);
+    for (const group of without(groups, values.list("groups"))) await leave(group, [accessKey]);
+  };
+  return (
+    <FormDialog
+      title={user ? `User ${user.name}` : "Create user"}
+      verb={user ? "Save" : "Create"}
+      done="User saved"
+      onSubmit={save}
+    >
+      {!user && (
+        <Field
+          label="Name"
+          name="name"
+          minLength={3}
+          required
+          hint="It is the user's access key too."
+        />
+      )}
+      <Field
+        label={user ? "New secret" : "Secret"}
+        name="secret"
+        type="password"
+        minLength={8}
+        required={!user}
+        hint={user ? "Leave it empty to keep the present one." : "8 characters or more."}
+      />
+      <Choices
+        label="Policies"
+        name="policies"
+        options={useLoad(policyNames).data}
+        chosen={policies}
+      />
+      <Choices label="Groups" name="groups" options={useLoad(groupNames).data} chosen={groups} />
+      <Check label="Enabled" name="enabled" initial={user?.status !== "disabled"} />
+    </FormDialog>
+  );
+}

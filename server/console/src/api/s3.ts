@@ -1,0 +1,214 @@
+// The S3 API, as far as objects are concerned.
+
+import { fileName } from "../format";
+import { type Query, queryText } from "../state";
+import { crc32 } from "./checksum";
+import { type Sent, address, call, json, pageToken, relay, unless } from "./http";
+import * as xml from "./xml";
+
+/** A bucket, an object in it, or a version of that. */
+export interface Place {
+  bucket: string;
+  key?: string;
+  versionId?: string;
+}
+export interface ObjectPlace extends Place {
+  key: string;
+}
+export type Pairs = [string, string][];
+
+export function target({ bucket, key, versionId }: Place, query: Query = {}): string {
+  // Browsers would resolve dot segments in a link.
+  const segments = key === undefined ? [] : /(^|\/)\.\.?(\/|$)/.test(key) ? [key] : key.split("/");
+  return `/${[bucket, ...segments].map(encodeURIComponent).join("/")}${queryText({ versionId, ...query })}`;
+}
+
+export const ask = async (method: string, to: string, sent?: Sent) =>
+  xml.parse(await (await relay(method, to, sent)).text());
+
+/** A document with its checksum, which S3 demands of some. */
+export const checked = async (body: string): Promise<Sent> => ({
+  body,
+  headers: { "x-amz-checksum-crc32": await crc32(new Blob([body])) },
+});
+
+export interface Entry {
+  key: string;
+  kind: "folder" | "object" | "marker";
+  size: number;
+  modified: string;
+  versionId?: string;
+  isLatest: boolean;
+}
+
+export interface Listing {
+  entries: Entry[];
+  /** What asks for the next page. */
+  next?: Query;
+}
+
+/** One page: of objects, or with `versions` in the query, of versions and markers. */
+export async function list(bucket: string, query: Query): Promise<Listing> {
+  const ofVersions = query.versions !== undefined;
+  const page = await ask(
+    "GET",
+    target(
+      { bucket },
+      { ...query, "encoding-type": "url", "list-type": ofVersions ? undefined : 2 },
+    ),
+  );
+  const decoded = (of: Element, name: string) =>
+    decodeURIComponent(xml.text(of, name).replaceAll("+", " "));
+  const folders = xml
+    .children(page, "CommonPrefixes")
+    .map((one): Entry => ({
+      key: decoded(one, "Prefix"),
+      kind: "folder",
+      size: 0,
+      modified: "",
+      isLatest: true,
+    }));
+  const objects = xml.children(page, "Contents", "Version", "DeleteMarker").map((one): Entry => ({
+    key: decoded(one, "Key"),
+    kind: one.localName === "DeleteMarker" ? "marker" : "object",
+    size: Number(xml.text(one, "Size")),
+    modified: xml.text(one, "LastModified"),
+    versionId: xml.text(one, "VersionId") || undefined,
+    isLatest: xml.text(one, "IsLatest") !== "false",
+  }));
+  const next = ofVersions
+    ? {
+        "key-marker": decoded(page, "NextKeyMarker"),
+        "version-id-marker": xml.text(page, "NextVersionIdMarker") || undefined,
+      }
+    : { "continuation-token": xml.text(page, "NextContinuationToken") };
+  return {
+    entries: [...folders, ...objects],
+    next: xml.text(page, "IsTruncated") === "true" ? next : undefined,
+  };
+}
+
+/** The keys of these entries and of all that is in the folders among them, page by page. */
+export async function* keysOf(bucket: string, entries: Entry[]): AsyncGenerator<string[]> {
+  yield entries.filter((one) => one.kind === "object").map((one) => one.key);
+  for (const folder of entries.filter((one) => one.kind === "folder")) {
+    for (let next: Query | undefined = {}; next;) {
+      const page = await list(bucket, { prefix: folder.key, ...next });
+      yield page.entries.map((one) => one.key);
+      next = page.next;
+    }
+  }
+}
+
+/** Up to a thousand. */
+export async function removeKeys(bucket: string, keys: string[]) {
+  const fitsXml = (key: string) => !/[\x00-\x1f\ufffe\uffff]|^\s|\s$/.test(key);
+  for (const key of keys.filter((key) => !fitsXml(key))) await remove({ bucket, key });
+  const named = keys.filter(fitsXml).map((Key) => ({ Key }));
+  if (named.length === 0) return;
+  const sent = await checked(xml.write("Delete", { Quiet: true, Object: named }));
+  const [error] = xml.children(
+    await ask("POST", target({ bucket }, { delete: "" }), sent),
+    "Error",
+  );
+  if (error) throw new Error(`${xml.text(error, "Key")}: ${xml.text(error, "Message")}`);
+}
+
+export const remove = (place: ObjectPlace) => relay("DELETE", target(place));
+
+export interface Head {
+  size: number;
+  modified: string;
+  etag: string;
+  type: string;
+  storageClass: string;
+  checksums: Pairs;
+  metadata: Pairs;
+  /** Headers that a copy with other metadata has to be given again. */
+  kept: Pairs;
+}
+
+const utf8 = (binary: string) =>
+  new TextDecoder().decode(Uint8Array.from(binary, (one) => one.charCodeAt(0)));
+
+/** Metadata beyond ASCII travels as UTF-8, or in the encoded words of RFC 2047. */
+function fromHeader(value: string): string {
+  const byte = (_: string, hex: string) => String.fromCharCode(parseInt(hex, 16));
+  const word = (whole: string, form: string, text: string) => {
+    if (/q/i.test(form)) return text.replaceAll("_", " ").replace(/=(\w\w)/g, byte);
+    try {
+      return atob(text);
+    } catch {
+      return whole;
+    }
+  };
+  return utf8(value.replace(/=\?utf-8\?([bq])\?([^?]*)\?=(?: (?==\?))?/gi, word));
+}
+
+const toHeader = (value: string) =>
+  /^[ -~]*$/.test(value)
+    ? value
+    : `=?UTF-8?B?${btoa(String.fromCharCode(...new TextEncoder().encode(value)))}?=`;
+
+export async function head(place: ObjectPlace): Promise<Head> {
+  const { headers } = await relay("HEAD", target(place), {
+    headers: { "x-amz-checksum-mode": "ENABLED" },
+  });
+  const below = (prefix: string): Pairs =>
+    [...headers]
+      .filter(([name]) => name.startsWith(prefix))
+      .map(([name, value]) => [name.slice(prefix.length), fromHeader(value)]);
+  return {
+    size: Number(headers.get("content-length")),
+    modified: headers.get("last-modified")!,
+    etag: headers.get("etag")!,
+    type: headers.get("x-stored-content-type") ?? "",
+    storageClass: headers.get("x-amz-storage-class") ?? "STANDARD",
+    checksums: below("x-amz-checksum-").filter(([name]) => name !== "type"),
+    metadata: below("x-amz-meta-"),
+    kept: [...headers].filter(([name]) => /^x-(stored-|amz-storage-class|amz-website-)/.test(name)),
+  };
+}
+
+/** Bytes `from` up to before `to`, of the very object that `head` describes. */
+export async function range(place: ObjectPlace, head: Head, from: number, to: number) {
+  if (from >= Math.min(to, head.size)) return new ArrayBuffer(0);
+  const headers = { range: `bytes=${from}-${to - 1}`, "if-match": head.etag };
+  return (await relay("GET", target(place), { headers })).arrayBuffer();
+}
+
+/** Makes a copy of this version the current one. */
+export const restore = (place: ObjectPlace, headers: Record<string, string> = {}) =>
+  relay("PUT", target({ ...place, versionId: undefined }), {
+    headers: { "x-amz-copy-source": target(place), ...headers },
+  });
+
+export const setMetadata = (place: ObjectPlace, head: Head, type: string, metadata: Pairs) =>
+  restore(place, {
+    ...Object.fromEntries(head.kept),
+    ...Object.fromEntries(metadata.map(([name, value]) => [`x-amz-meta-${name}`, toHeader(value)])),
+    "x-stored-content-type": type,
+    "x-amz-metadata-directive": "REPLACE",
+    "x-amz-copy-source-if-match": head.etag,
+  });
+
+export async function tags(place: Place): Promise<Pairs> {
+  const told = await ask("GET", target(place, { tagging: "" })).catch(unless("NoSuchTagSet", null));
+  return [...(told?.querySelectorAll("Tag") ?? [])].map((tag) => [
+    xml.text(tag, "Key"),
+    xml.text(tag, "Value"),
+  ]);
+}
+
+export async function setTags(place: Place, tags: Pairs) {
+  const [to, Tag] = [target(place, { tagging: "" }), tags.map(([Key, Value]) => ({ Key, Value }))];
+  if (tags.length === 0) return relay("DELETE", to);
+  return relay("PUT", to, await checked(xml.write("Tagging", { TagSet: { Tag } })));
+}
+
+/** For what the browser fetches by itself. It is good in this browser alone. */
+export const source = (place: ObjectPlace, as?: "pdf" | "svg") =>
+  address("relay", { to: target(place), as, name: fileName(place.key), token: pageToken() });
+
+export const link = (place: ObjectPlace, seconds: number) =>
+  json<{ url: string; endsMs: number }>(call("POST", "link", { to: target(place), seconds }));

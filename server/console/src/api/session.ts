@@ -1,0 +1,62 @@
+// Who is signed in. What it says of rights only tidies the pages: the server decides each request.
+
+import { Shared, route } from "../state";
+import { call, json } from "./http";
+
+export interface Session {
+  name: string;
+  ownsSecret: boolean;
+  actions: string[];
+  endpoint: string;
+  version: string;
+}
+
+export interface Standing {
+  session?: Session;
+  providers?: { name: string; title: string }[];
+  /** Why nobody is signed in. */
+  error?: Error;
+}
+
+export const standing = new Shared<Standing | undefined>(undefined);
+export const may = (action: string) =>
+  standing.value?.session?.actions.includes(`admin:${action}`) ?? false;
+
+async function look(error?: Error) {
+  const told = await json<Standing>(call("GET", "session")).catch((error) => ({ error }));
+  standing.set({ error, ...told });
+}
+
+export async function signIn(
+  shown: { name: string; secret: string } | { attempt: string; query: string },
+) {
+  await call("POST", "session", {}, { body: JSON.stringify(shown) });
+  await look(new Error("This browser has not kept the cookie of the session."));
+}
+
+export async function signInAt(name: string) {
+  const { url, attempt } = await json<{ url: string; attempt: string }>(
+    call("POST", "provider", { name }),
+  );
+  sessionStorage.setItem("attempt", attempt);
+  sessionStorage.setItem("wanted", location.hash);
+  location.assign(url);
+}
+
+/** Without the token the session is over in this browser, whether or not the server answers. */
+export async function signOut() {
+  await call("DELETE", "session").catch(() => {});
+  localStorage.removeItem("token");
+  location.replace("./");
+}
+
+export function begin() {
+  addEventListener("sessionend", () => look(new Error("Your session has ended. Sign in again.")));
+  addEventListener("storage", ({ key }) => key === "token" && look());
+  const { path, query } = route.value;
+  if (path !== "returned") return look();
+  const attempt = sessionStorage.getItem("attempt") ?? "";
+  location.replace(sessionStorage.getItem("wanted") || "#/");
+  sessionStorage.clear();
+  return signIn({ attempt, query: query.toString() }).catch(look);
+}

@@ -1,0 +1,103 @@
+// All buckets, and the way into one.
+
+import { Database, Plus, Settings } from "lucide-preact";
+import * as buckets from "../api/buckets";
+import { bytes, count, moment, number, sum } from "../format";
+import { Browser } from "../objects/browser";
+import { go, href, route, useLoad } from "../state";
+import { FormDialog, show } from "../ui/dialog";
+import { Check, Field, type Values } from "../ui/form";
+import { Badge, Button, Empty, Page } from "../ui/parts";
+import { List, actions } from "../ui/table";
+import { BucketSettings } from "./settings";
+
+export function Buckets() {
+  const { query } = route.use();
+  const [bucket, prefix] = [query.get("bucket"), query.get("prefix") ?? ""];
+  if (!bucket) return <All />;
+  if (query.has("settings")) return <BucketSettings key={bucket} bucket={bucket} />;
+  return <Browser key={`${bucket}/${prefix}`} bucket={bucket} prefix={prefix} />;
+}
+
+function All() {
+  const load = useLoad(buckets.all);
+  const about = load.data
+    ? `${count(load.data.length, "bucket")} · ${bytes(sum(load.data.map((one) => one.size ?? 0)))}`
+    : "\u00a0";
+  return (
+    <Page
+      title="Buckets"
+      about={about}
+      actions={
+        <Button kind="primary" icon={Plus} onClick={() => show(<Create />)}>
+          Create bucket
+        </Button>
+      }
+    >
+      <List
+        label="Buckets"
+        load={load}
+        name={(bucket) => bucket.name}
+        empty={
+          <Empty icon={Database} title="No buckets yet">
+            Objects are kept in buckets. Those that you may use appear here.
+          </Empty>
+        }
+        columns={[
+          [
+            "Name",
+            ({ name, details, access }) => (
+              <span class="row">
+                <a class="name" href={href("buckets", { bucket: name })}>
+                  <Database />
+                  {name}
+                </a>
+                {details?.versioning && <Badge>Versioned</Badge>}
+                {details?.quota && <Badge>Quota {bytes(details.quota.size)}</Badge>}
+                {access?.write === false && <Badge>Read only</Badge>}
+              </span>
+            ),
+            "main",
+          ],
+          [
+            "Objects",
+            ({ objects }) => (objects === undefined ? "–" : number(objects)),
+            "figure minor",
+          ],
+          ["Size", ({ size }) => (size === undefined ? "–" : bytes(size)), "figure"],
+          ["Created", ({ created }) => moment(created), "figure minor"],
+          actions<buckets.Bucket>(({ name }) => (
+            <a
+              class="icon-button"
+              href={href("buckets", { bucket: name, settings: "" })}
+              aria-label={`Settings of ${name}`}
+              title="Settings"
+            >
+              <Settings />
+            </a>
+          )),
+        ]}
+      />
+    </Page>
+  );
+}
+
+function Create() {
+  const create = async (values: Values) => {
+    const bucket = values.text("name");
+    await buckets.make(bucket);
+    if (values.has("versioning")) await buckets.setVersioning(bucket, "Enabled");
+    go(href("buckets", { bucket }));
+  };
+  return (
+    <FormDialog title="Create bucket" verb="Create" done="Bucket created" onSubmit={create}>
+      <Field
+        label="Name"
+        name="name"
+        required
+        hint="3 to 63 lower-case letters, digits, hyphens and dots."
+      />
+      <Check label="Keep earlier versions of objects" name="versioning" />
+    </FormDialog>
+  );
+}

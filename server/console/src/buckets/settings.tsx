@@ -1,0 +1,332 @@
+// The settings of a bucket: a card for each, which loads and fails by itself.
+
+import { Pencil, Plus, Trash2 } from "lucide-preact";
+import { PolicyEditor } from "../access/editor";
+import * as buckets from "../api/buckets";
+import * as s3 from "../api/s3";
+import { may } from "../api/session";
+import { UNITS, bytes } from "../format";
+import { go, href, useLoad } from "../state";
+import { FormDialog, confirmDeletion, show } from "../ui/dialog";
+import { Check, Choices, Field, PairFields, Select, type Values } from "../ui/form";
+import {
+  Badge,
+  Badges,
+  Button,
+  Card,
+  type Children,
+  Code,
+  IconButton,
+  Loaded,
+  Page,
+  Tabs,
+} from "../ui/parts";
+import { Table, actions } from "../ui/table";
+
+type Of = { bucket: string };
+
+export const BucketTabs = ({ bucket, current }: Of & { current: string }) => (
+  <Tabs
+    label="Bucket"
+    current={current}
+    tabs={[
+      ["Objects", href("buckets", { bucket })],
+      ["Settings", href("buckets", { bucket, settings: "" })],
+    ]}
+  />
+);
+
+export function BucketSettings({ bucket }: Of) {
+  return (
+    <Page title={bucket}>
+      <BucketTabs bucket={bucket} current="Settings" />
+      <div class="columns large">
+        <Versioning bucket={bucket} />
+        {may("GetBucketQuota") && <Quota bucket={bucket} />}
+        <Tags place={{ bucket }} />
+        <Blocks bucket={bucket} />
+      </div>
+      <Policy bucket={bucket} />
+      <Cors bucket={bucket} />
+      <Card
+        title="Delete bucket"
+        about="This cannot be undone."
+        actions={
+          <Button kind="danger" icon={Trash2} onClick={() => show(<Deletion bucket={bucket} />)}>
+            Delete bucket
+          </Button>
+        }
+      />
+    </Page>
+  );
+}
+
+function Setting<T>(props: {
+  title: string;
+  about?: string;
+  shape?: "wide";
+  load: () => Promise<T>;
+  view: (value: T) => Children;
+  fields: (value: T) => Children;
+  save: (values: Values, before: T) => Promise<unknown>;
+}) {
+  const load = useLoad(props.load);
+  const edit = (value: T) =>
+    show(
+      <FormDialog
+        title={props.title}
+        shape={props.shape}
+        done={`${props.title} saved`}
+        onSubmit={(values) => props.save(values, value)}
+      >
+        {props.fields(value)}
+      </FormDialog>,
+    );
+  return (
+    <Card
+      title={props.title}
+      about={props.about}
+      actions={
+        <Button icon={Pencil} disabled={load.data === undefined} onClick={() => edit(load.data!)}>
+          Edit
+        </Button>
+      }
+    >
+      <div class="card-body">
+        <Loaded load={load}>{props.view}</Loaded>
+      </div>
+    </Card>
+  );
+}
+
+const Versioning = ({ bucket }: Of) => (
+  <Setting
+    title="Versioning"
+    about="Keeps what is overwritten or deleted."
+    load={() => buckets.versioning(bucket)}
+    view={(status) => (
+      <Badge tone={status === "Enabled" ? "good" : "plain"}>{status || "Off"}</Badge>
+    )}
+    fields={(status) => (
+      <>
+        <Check label="Keep earlier versions of objects" name="on" initial={status === "Enabled"} />
+        <p class="muted">
+          Once on, it can be suspended. The versions that are there stay until they are deleted.
+        </p>
+      </>
+    )}
+    save={async (values, status) => {
+      if (values.has("on") !== (status === "Enabled"))
+        await buckets.setVersioning(bucket, values.has("on") ? "Enabled" : "Suspended");
+    }}
+  />
+);
+
+const QUOTA_UNITS = [2, 3, 4, 5].map((power): [string, number] => [UNITS[power], 1024 ** power]);
+
+const Quota = ({ bucket }: Of) => (
+  <Setting
+    title="Quota"
+    about="Uploads beyond it are refused."
+    load={() => buckets.quota(bucket)}
+    view={(size) => <Badge>{size ? bytes(size) : "No limit"}</Badge>}
+    fields={(size) => {
+      const [, unit] =
+        QUOTA_UNITS.findLast(([, unit]) => unit <= size) ?? QUOTA_UNITS[size ? 0 : 1];
+      return (
+        <div class="columns">
+          <Field
+            label="Limit"
+            name="size"
+            type="number"
+            min={0}
+            step="any"
+            defaultValue={size ? String(size / unit) : ""}
+            hint="Empty for no limit."
+          />
+          <Select label="Unit" name="unit" initial={unit} options={QUOTA_UNITS} />
+        </div>
+      );
+    }}
+    save={(values) =>
+      buckets.setQuota(bucket, Math.ceil(Number(values.text("size")) * Number(values.text("unit"))))
+    }
+  />
+);
+
+/** Of a bucket or of an object. */
+export const Tags = ({ place }: { place: s3.Place }) => (
+  <Setting
+    title="Tags"
+    about="Names and values of your choice."
+    load={() => s3.tags(place)}
+    view={(tags) => <Badges of={tags.map((tag) => tag.join(" = "))} />}
+    fields={(tags) => <PairFields noun="tag" initial={tags.length > 0 ? tags : [["", ""]]} />}
+    save={(values) => s3.setTags(place, values.pairs())}
+  />
+);
+
+const BLOCKS: Record<string, string> = {
+  BlockPublicPolicy: "Refuse public policies",
+  RestrictPublicBuckets: "Ignore a public policy",
+  BlockPublicAcls: "Refuse public ACLs",
+  IgnorePublicAcls: "Ignore public ACLs",
+};
+
+const Blocks = ({ bucket }: Of) => (
+  <Setting
+    title="Public access block"
+    about="Guards against opening the bucket by mistake."
+    load={() => buckets.blocks(bucket)}
+    view={(on) => <Badges of={on.map((name) => BLOCKS[name])} />}
+    fields={(on) =>
+      Object.entries(BLOCKS).map(([name, label]) => (
+        <Check label={label} name="on" value={name} initial={on.includes(name)} />
+      ))
+    }
+    save={(values) => buckets.setBlocks(bucket, values.list("on"))}
+  />
+);
+
+const Policy = ({ bucket }: Of) => (
+  <Setting
+    title="Access policy"
+    about="Who may use this bucket, anonymous visitors included."
+    shape="wide"
+    load={() => buckets.policy(bucket)}
+    view={(policy) =>
+      policy ? (
+        <Code label="Policy of the bucket">{policy}</Code>
+      ) : (
+        <Badge tone="good">Private</Badge>
+      )
+    }
+    fields={(policy) => <PolicyEditor bucket={bucket} initial={policy} />}
+    save={(values) => buckets.setPolicy(bucket, values.text("policy"))}
+  />
+);
+
+function Cors({ bucket }: Of) {
+  const load = useLoad(() => buckets.cors(bucket));
+  const rules = load.data ?? [];
+  const edit = (at: number) =>
+    show(
+      <CorsForm
+        rule={rules[at] ?? { AllowedMethod: ["GET"] }}
+        save={(rule) => buckets.setCors(bucket, rules.toSpliced(at, 1, rule))}
+      />,
+    );
+  const remove = (at: number) =>
+    confirmDeletion(
+      `CORS rule ${at + 1}`,
+      "Without any rule, the origins in the server's settings count.",
+      () => buckets.setCors(bucket, rules.toSpliced(at, 1)),
+    );
+  return (
+    <Card
+      title="CORS"
+      about="Which web pages may use this bucket. Without rules, the server's setting counts."
+      actions={
+        <Button icon={Plus} disabled={!load.data} onClick={() => edit(rules.length)}>
+          Add rule
+        </Button>
+      }
+    >
+      <Loaded load={load}>
+        {() =>
+          rules.length > 0 && (
+            <Table
+              label="CORS rules"
+              rows={[...rules.keys()]}
+              columns={[
+                ["Origins", (at) => <Badges of={rules[at].AllowedOrigin} />],
+                ["Methods", (at) => <Badges of={rules[at].AllowedMethod} />, "minor"],
+                actions<number>((at) => (
+                  <>
+                    <IconButton
+                      icon={Pencil}
+                      label={`Edit rule ${at + 1}`}
+                      onClick={() => edit(at)}
+                    />
+                    <IconButton
+                      icon={Trash2}
+                      label={`Delete rule ${at + 1}`}
+                      onClick={() => remove(at)}
+                    />
+                  </>
+                )),
+              ]}
+            />
+          )
+        }
+      </Loaded>
+    </Card>
+  );
+}
+
+function CorsForm({
+  rule,
+  save,
+}: {
+  rule: buckets.CorsRule;
+  save: (rule: buckets.CorsRule) => Promise<unknown>;
+}) {
+  const named = (name: string) => ({ name, defaultValue: rule[name]?.join(", ") });
+  const submit = (values: Values) => {
+    const typed = ["AllowedOrigin", "AllowedHeader", "ExposeHeader", "MaxAgeSeconds"].map(
+      (name) => [
+        name,
+        values
+          .text(name)
+          .split(/[\s,]+/)
+          .filter(Boolean),
+      ],
+    );
+    return save({ ...rule, ...Object.fromEntries(typed), AllowedMethod: values.list("methods") });
+  };
+  return (
+    <FormDialog title="CORS rule" done="CORS rule saved" onSubmit={submit}>
+      <Field
+        label="Origins"
+        {...named("AllowedOrigin")}
+        required
+        placeholder="https://app.example.com"
+        hint="Separated by commas; * stands for anything."
+      />
+      <Choices
+        label="Methods"
+        name="methods"
+        options={["GET", "HEAD", "PUT", "POST", "DELETE"]}
+        chosen={rule.AllowedMethod}
+      />
+      <Field label="Headers that pages may send" {...named("AllowedHeader")} />
+      <Field label="Headers that pages may read" {...named("ExposeHeader")} />
+      <Field
+        label="Seconds for which browsers remember it"
+        {...named("MaxAgeSeconds")}
+        type="number"
+        min={0}
+      />
+    </FormDialog>
+  );
+}
+
+function Deletion({ bucket }: Of) {
+  const remove = async (values: Values) => {
+    if (values.text("name") !== bucket) throw new Error("That is not the name of this bucket.");
+    await buckets.remove(bucket, values.has("force"));
+    go(href("buckets"));
+  };
+  return (
+    <FormDialog
+      title={`Delete bucket ${bucket}?`}
+      verb="Delete"
+      done="Bucket deleted"
+      isDangerous
+      onSubmit={remove}
+    >
+      <Field label="Type its name to confirm" name="name" required />
+      <Check label="Delete all objects and versions in it too" name="force" />
+    </FormDialog>
+  );
+}

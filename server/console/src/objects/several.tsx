@@ -1,0 +1,87 @@
+// What is done to several objects and folders at once.
+
+import { useEffect, useState } from "preact/hooks";
+import { address, pageToken } from "../api/http";
+import * as s3 from "../api/s3";
+import { count, fileName } from "../format";
+import { FormDialog, say } from "../ui/dialog";
+import type { Where } from "./files";
+
+/** What the server takes for one archive. */
+const ARCHIVE_KEYS_MAX = 50_000;
+const ARCHIVE_FORM_BYTES_MAX = 8 << 20;
+
+/** By a form, whose answer the browser writes to a file as it comes. */
+export async function download({ bucket, prefix }: Where, entries: s3.Entry[]) {
+  const tooMany = new Error(
+    "These are too many objects for one zip. Choose fewer, or use mc mirror.",
+  );
+  const names: string[] = [];
+  say("Preparing the zip…");
+  for await (const keys of s3.keysOf(bucket, entries)) {
+    names.push(...keys.filter((key) => !key.endsWith("/")).map((key) => key.slice(prefix.length)));
+    if (names.length > ARCHIVE_KEYS_MAX) throw tooMany;
+  }
+  if (names.length === 0) throw new Error("There are no objects in what is selected.");
+  const wanted = JSON.stringify({ bucket, prefix, names });
+  if (String(new URLSearchParams({ wanted })).length > ARCHIVE_FORM_BYTES_MAX) throw tooMany;
+  // A download that fails cannot say why.
+  await s3.head({ bucket, key: prefix + names[0] });
+  const name =
+    fileName((entries.length === 1 ? entries[0].key : prefix).replace(/\/$/, "")) || bucket;
+  const action = address("archive", { name: `${name}.zip`, token: pageToken() });
+  const form = Object.assign(document.createElement("form"), { method: "post", action });
+  form.append(
+    Object.assign(document.createElement("input"), {
+      type: "hidden",
+      name: "wanted",
+      value: wanted,
+    }),
+  );
+  document.body.append(form);
+  form.submit();
+  form.remove();
+}
+
+/** Closing the dialog stops it after the page of keys that it is at. */
+export function Deletion({
+  bucket,
+  entries,
+  onDone,
+}: {
+  bucket: string;
+  entries: s3.Entry[];
+  onDone: () => void;
+}) {
+  const [deleted, setDeleted] = useState(0);
+  const [closing] = useState(new AbortController());
+  useEffect(() => () => closing.abort(), []);
+  const remove = async () => {
+    for await (const keys of s3.keysOf(bucket, entries)) {
+      closing.signal.throwIfAborted();
+      await s3.removeKeys(bucket, keys);
+      setDeleted((before) => before + keys.length);
+    }
+    onDone();
+  };
+  const what = entries.length === 1 ? entries[0].key : `${entries.length} entries`;
+  return (
+    <FormDialog
+      title={`Delete ${what}?`}
+      verb="Delete"
+      done={`Deleted ${what}`}
+      isDangerous
+      onSubmit={remove}
+    >
+      {entries.some((one) => one.kind === "folder") && (
+        <p>Folders are deleted with everything in them.</p>
+      )}
+      <p>This cannot be undone unless the bucket keeps versions.</p>
+      {deleted > 0 && (
+        <p class="muted" role="status">
+          {count(deleted, "object")} deleted so far.
+        </p>
+      )}
+    </FormDialog>
+  );
+}

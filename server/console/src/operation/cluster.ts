@@ -1,0 +1,114 @@
+// What is known of the deployment: from `mc admin info`, and from metrics where they may be read.
+
+import { tell } from "../api/admin";
+import { call, json } from "../api/http";
+import { may } from "../api/session";
+import { useLoad } from "../state";
+import type { Tone } from "../ui/parts";
+
+export interface Drive {
+  endpoint: string;
+  path: string;
+  state: string;
+  pool_index: number;
+  set_index: number;
+  disk_index: number;
+  healing?: boolean;
+  totalspace?: number;
+  usedspace?: number;
+  heal_info?: {
+    started: string;
+    last_update: string;
+    objects_total_size: number;
+    bytes_done: number;
+  };
+}
+
+interface Info {
+  buckets: { count: number; error?: string };
+  objects: { count: number };
+  usage: { size: number };
+  backend: { totalSets: number[] };
+  servers: {
+    endpoint: string;
+    state: string;
+    uptime?: number;
+    version?: string;
+    drives: Drive[];
+  }[];
+}
+
+export interface Sample {
+  atMs: number;
+  requests: number;
+  failures: number;
+  receivedBytes: number;
+  sentBytes: number;
+  usedBytes: number;
+}
+
+export interface ErasureSet {
+  /** Among the sets of all pools, as metrics count. */
+  number: number;
+  title: string;
+  drives: Drive[];
+  online: number;
+  writeQuorum?: number;
+  readQuorum?: number;
+}
+
+export type Cluster = Awaited<ReturnType<typeof look>>;
+
+export const useCluster = (seconds = 0) => useLoad(() => look(seconds), [seconds], 5000);
+export const isOnline = (drive: Drive) => drive.state === "ok";
+
+/** Values by name, set and position: no other label tells apart what is shown here. */
+function readMetrics(page: string) {
+  const values = new Map<string, number>();
+  for (const [, name, labels, value] of page.matchAll(/^(\w+)(\{.*\}|) (\S+)$/gm)) {
+    const [set, position] = [/\bset="(\d+)"/, /\bposition="(\d+)"/].map(
+      (label) => label.exec(labels)?.[1],
+    );
+    values.set([name, set, position].join(), Number(value));
+  }
+  return (name: string, set?: number, position?: number) =>
+    values.get([name, set, position].join());
+}
+
+async function look(seconds: number) {
+  const [info, figures] = await Promise.all([
+    tell<Info>("info"),
+    may("Prometheus")
+      ? json<{ metrics: string; samples: Sample[] }>(call("GET", "figures", { seconds }))
+      : undefined,
+  ]);
+  const metric = readMetrics(figures?.metrics ?? "");
+  const drives = info.servers
+    .flatMap((node) => node.drives)
+    .sort((one, other) => one.disk_index - other.disk_index);
+  const places = info.backend.totalSets.flatMap((length, pool) =>
+    Array.from({ length }, (_, set) => [pool, set]),
+  );
+  const sets = places.map(([pool, set], number): ErasureSet => {
+    const own = drives.filter((drive) => drive.pool_index === pool && drive.set_index === set);
+    return {
+      number,
+      title: `Pool ${pool + 1}, set ${set + 1}`,
+      drives: own,
+      online: own.filter(isOnline).length,
+      writeQuorum: metric("minio_cluster_health_erasure_set_write_quorum", number),
+      readQuorum: metric("minio_cluster_health_erasure_set_read_quorum", number),
+    };
+  });
+  return { info, drives, sets, metric, samples: figures?.samples };
+}
+
+/** The worst that is true of any of these sets. */
+export function health(sets: ErasureSet[]): [Tone, string] {
+  const voting = (set: ErasureSet) =>
+    set.drives.filter((drive) => isOnline(drive) && !drive.healing).length;
+  if (sets.some((set) => voting(set) < (set.readQuorum ?? 1))) return ["bad", "Unavailable"];
+  if (sets.some((set) => voting(set) < (set.writeQuorum ?? 1))) return ["bad", "Read only"];
+  if (sets.some((set) => set.online < set.drives.length)) return ["warn", "Degraded"];
+  return sets.some((set) => voting(set) < set.online) ? ["warn", "Repairing"] : ["good", "Healthy"];
+}

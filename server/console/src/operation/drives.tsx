@@ -1,0 +1,147 @@
+// Nodes, and each set with its drives: their state, and how far repair and scrub are.
+
+import { HardDrive, Server } from "lucide-preact";
+import { bytes, count, duration } from "../format";
+import { Badge, Bar, Card, Loaded, Page } from "../ui/parts";
+import { Table } from "../ui/table";
+import { type Cluster, type Drive, type ErasureSet, health, isOnline, useCluster } from "./cluster";
+
+export function Drives() {
+  return (
+    <Page title="Nodes and drives" about="A drive that was replaced is repaired by itself.">
+      <Loaded load={useCluster()}>
+        {({ info, sets, metric }) => (
+          <>
+            <Card title="Nodes">
+              <Table
+                label="All nodes"
+                rows={info.servers}
+                columns={[
+                  [
+                    "Node",
+                    (node) => (
+                      <span class="name">
+                        <Server />
+                        {node.endpoint}
+                      </span>
+                    ),
+                  ],
+                  [
+                    "State",
+                    ({ state }) =>
+                      state === "online" ? (
+                        <Badge tone="good">Online</Badge>
+                      ) : state === "offline" ? (
+                        <Badge tone="bad">Offline</Badge>
+                      ) : (
+                        <Badge tone="warn">Starting</Badge>
+                      ),
+                  ],
+                  [
+                    "Drives",
+                    ({ drives }) => `${drives.filter(isOnline).length} of ${drives.length}`,
+                    "figure",
+                  ],
+                  [
+                    "Up for",
+                    ({ uptime }) => (uptime === undefined ? "–" : duration(uptime)),
+                    "figure minor",
+                  ],
+                  ["Version", ({ version }) => version ?? "–", "figure minor"],
+                ]}
+              />
+            </Card>
+            {sets.map((set) => (
+              <SetCard set={set} metric={metric} />
+            ))}
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function SetCard({ set, metric }: { set: ErasureSet; metric: Cluster["metric"] }) {
+  const [tone, state] = health([set]);
+  const needs = set.writeQuorum ? ` · writes need ${set.writeQuorum}, reads ${set.readQuorum}` : "";
+  return (
+    <Card
+      title={set.title}
+      about={`${set.online} of ${count(set.drives.length, "drive")} online${needs}`}
+      actions={<Badge tone={tone}>{state}</Badge>}
+    >
+      <ul class="drives card-body">
+        {set.drives.map((drive) => (
+          <DriveTile
+            drive={drive}
+            figure={(name) => metric(`basalt_drive_${name}`, set.number, drive.disk_index)}
+          />
+        ))}
+      </ul>
+    </Card>
+  );
+}
+
+type Of = { drive: Drive; figure: (name: string) => number | undefined };
+
+const percent = (done: number, all: number) =>
+  `${Math.min(100, Math.floor((100 * done) / all) || 0)} %`;
+
+function DriveTile({ drive, figure }: Of) {
+  const { usedspace: used = 0, totalspace: total = 0 } = drive;
+  const [payload, scrubbed, wrong] = ["payload_bytes", "scrubbed_bytes", "wrong_shards"].map(
+    (name) => figure(name) ?? 0,
+  );
+  return (
+    <li>
+      <div class="joined">
+        <span class="name">
+          <HardDrive />
+          {drive.endpoint.replace(/^https?:\/\//, "")}
+        </span>
+        {!isOnline(drive) ? (
+          <Badge tone="bad">Offline</Badge>
+        ) : drive.healing ? (
+          <Badge tone="warn">Repairing</Badge>
+        ) : (
+          <Badge tone="good">Online</Badge>
+        )}
+      </div>
+      {!isOnline(drive) ? (
+        <small>It does not answer. The log says why.</small>
+      ) : drive.healing ? (
+        <Repair drive={drive} figure={figure} />
+      ) : (
+        <>
+          <Bar
+            label={`In use of ${drive.endpoint}`}
+            value={used}
+            of={total}
+            tone={used > 0.9 * total ? "bad" : undefined}
+          />
+          <small>
+            {bytes(used)} of {bytes(total)}
+            {payload > 0 && ` · scrub at ${percent(scrubbed, payload)}`}
+            {wrong > 0 && ` · ${count(wrong, "bad shard")} found`}
+          </small>
+        </>
+      )}
+    </li>
+  );
+}
+
+function Repair({ drive, figure }: Of) {
+  if (!drive.heal_info) return <small>The repair is beginning.</small>;
+  const { bytes_done: done, objects_total_size: all, started, last_update } = drive.heal_info;
+  const took = (Date.parse(last_update) - Date.parse(started)) / 1000;
+  const left = figure("fill_left_seconds") ?? (took * (all - done)) / done;
+  return (
+    <>
+      <Bar label={`Repair of ${drive.endpoint}`} value={done} of={all} tone="warn" />
+      <small>
+        {percent(done, all)} of {bytes(all)} repaired ·{" "}
+        {left > 0 && isFinite(left) ? `${duration(left)} left` : "time left not known yet"}
+      </small>
+    </>
+  );
+}

@@ -1,0 +1,132 @@
+// The deployment at a glance, and its graphs.
+
+import { useState } from "preact/hooks";
+import { bytes, count, number, sum } from "../format";
+import { href } from "../state";
+import { Select } from "../ui/form";
+import { Bar, type Children, Loaded, Page } from "../ui/parts";
+import { type Cluster, type Sample, health, isOnline, useCluster } from "./cluster";
+import { Graph } from "./graph";
+
+const SPANS: [string, number][] = [
+  ["Last 15 minutes", 900],
+  ["Last hour", 3600],
+  ["Last 6 hours", 21_600],
+  ["Last 24 hours", 86_400],
+];
+
+export function Overview() {
+  const [seconds, setSeconds] = useState(SPANS[0][1]);
+  return (
+    <Page
+      title="Overview"
+      about="Health, capacity and load."
+      actions={<Select label="Time span" initial={seconds} options={SPANS} onChange={setSeconds} />}
+    >
+      <Loaded load={useCluster(seconds)}>
+        {(cluster) => (
+          <>
+            <Tiles {...cluster} />
+            {cluster.samples ? (
+              <Graphs samples={cluster.samples} />
+            ) : (
+              <p class="note plain">Graphs need the right admin:Prometheus.</p>
+            )}
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+const Tile = (props: { title: string; value: Children; children: Children }) => (
+  <div class="card tile">
+    <h2>{props.title}</h2>
+    <strong>{props.value}</strong>
+    <div class="muted">{props.children}</div>
+  </div>
+);
+
+function Tiles({ info, drives, sets, metric }: Cluster) {
+  const [tone, state] = health(sets);
+  const used = sum(drives.map((drive) => drive.usedspace ?? 0));
+  const total = sum(drives.map((drive) => drive.totalspace ?? 0));
+  const free = metric("minio_cluster_capacity_usable_free_bytes");
+  const nodes = info.servers.filter((node) => node.state === "online").length;
+  const isCounted = !info.buckets.error;
+  return (
+    <div class="tiles">
+      <Tile
+        title="Health"
+        value={
+          <>
+            <span class={`dot ${tone}`} />
+            {state}
+          </>
+        }
+      >
+        {nodes} of {count(info.servers.length, "node")} online
+      </Tile>
+      <Tile title="Drives online" value={`${drives.filter(isOnline).length} of ${drives.length}`}>
+        <a href={href("drives")}>{count(sets.length, "erasure set")}</a>
+      </Tile>
+      <Tile title="Stored" value={isCounted ? bytes(info.usage.size) : "Unknown"}>
+        {isCounted
+          ? `${count(info.objects.count, "object")} in ${count(info.buckets.count, "bucket")}`
+          : "Too few drives answer"}
+      </Tile>
+      <Tile
+        title={free === undefined ? "Free on drives" : "Free for objects"}
+        value={bytes(free ?? total - used)}
+      >
+        {bytes(used)} of {bytes(total)} raw in use
+        <Bar
+          label="Capacity in use"
+          value={used}
+          of={total}
+          tone={used > 0.9 * total ? "bad" : undefined}
+        />
+      </Tile>
+    </div>
+  );
+}
+
+function Graphs({ samples }: { samples: Sample[] }) {
+  const later = samples.slice(1);
+  const times = later.map((sample) => sample.atMs);
+  const rate = (name: keyof Sample) =>
+    later.map(
+      (sample, at) =>
+        (1000 * (sample[name] - samples[at][name])) / Math.max(1, sample.atMs - samples[at].atMs),
+    );
+  return (
+    <>
+      <div class="columns large">
+        <Graph
+          title="Requests"
+          about="On this node"
+          times={times}
+          base={1000}
+          format={(value) => `${number(value)}/s`}
+          lines={{ All: rate("requests"), "Server errors": rate("failures") }}
+        />
+        <Graph
+          title="Throughput"
+          about="On this node"
+          times={times}
+          base={1024}
+          format={(value) => `${bytes(value)}/s`}
+          lines={{ Sent: rate("sentBytes"), Received: rate("receivedBytes") }}
+        />
+      </div>
+      <Graph
+        title="Capacity"
+        about="On all drives, parity included"
+        times={times}
+        base={1024}
+        format={bytes}
+        lines={{ "In use": later.map((sample) => sample.usedBytes) }}
+      />
+    </>
+  );
+}

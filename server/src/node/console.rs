@@ -1,0 +1,87 @@
+//! The console on the first core: its socket, and the samples for its graphs. A node serves without it where its
+//! address is taken, and goes on trying.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::rc::Rc;
+
+use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::net::Listener;
+use basalt_engine::seam::{Clock, Spawn};
+
+use super::door::Door;
+use super::gather::Gathering;
+use super::overview::Overview;
+use crate::console::Site;
+use crate::console::history::{INTERVAL, Sample};
+use crate::s3::Console;
+
+pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
+    runtime: &GlommioRuntime,
+    site: &Site,
+    door: &Door<F>,
+    (gathering, overview): (Gathering, Overview),
+) {
+    let console = Rc::new(Console { site: site.clone(), history: Default::default() });
+    if let Err((address, error)) = listen(runtime, &console, door) {
+        tracing::warn!(
+            "there is no console until {address} can be listened on: {error}; free it, or name \
+             another with --console-address"
+        );
+    }
+    let (runtime, door) = (runtime.clone(), door.clone());
+    runtime.clone().spawn(async move {
+        loop {
+            if let Some(sample) = sample(&runtime, &gathering, &overview).await {
+                console.history.borrow_mut().add(sample);
+            }
+            runtime.sleep(INTERVAL).await;
+            if console.site.listening().is_none() && listen(&runtime, &console, &door).is_ok() {
+                tracing::info!("the console listens now");
+            }
+        }
+    });
+}
+
+fn listen<F: Future<Output = ()> + Clone + 'static>(
+    runtime: &GlommioRuntime,
+    console: &Rc<Console>,
+    door: &Door<F>,
+) -> Result<(), (SocketAddr, io::Error)> {
+    let mut outcome = Ok(());
+    for address in console.site.addresses() {
+        // Listeners of the runtime would share a port with another server's, and with those of S3.
+        let free = TcpListener::bind(address).and_then(|probe| probe.local_addr());
+        match free.and_then(|address| Listener::bind(runtime, address)) {
+            Ok(listener) => {
+                console.site.listens_on(listener.local_address());
+                door.serve_console(listener, Rc::clone(console));
+                return Ok(());
+            }
+            Err(error) => outcome = Err((address, error)),
+        }
+    }
+    outcome
+}
+
+/// `None` while a core does not answer, or the drives were not looked at yet.
+async fn sample(
+    runtime: &GlommioRuntime,
+    gathering: &Gathering,
+    overview: &Overview,
+) -> Option<Sample> {
+    let used_bytes = overview.look(|sets| {
+        let drives = sets.iter().flat_map(|set| &set.drives);
+        let used = drives.map(|(_, drive)| drive.capacity_bytes.saturating_sub(drive.free_bytes));
+        (!sets.is_empty()).then(|| used.sum())
+    })?;
+    let counts = gathering.sum().await?;
+    Some(Sample {
+        at_ms: runtime.wall().0,
+        requests: counts.apis.values().map(|api| api.requests).sum(),
+        failures: counts.apis.values().map(|api| api.errors_5xx).sum(),
+        received_bytes: counts.received_bytes,
+        sent_bytes: counts.sent_bytes,
+        used_bytes,
+    })
+}

@@ -1,0 +1,246 @@
+//! What is served on the port of the console: its files to anybody, and below `/api/` what its pages ask.
+//!
+//! The console is a client of this server that signs for whoever has a session ([`relay`]): it decides about no right,
+//! and touches no object by itself. Only its own files may run as scripts here; every other answer is sandboxed, and
+//! no answer is open to another origin.
+
+mod archive;
+mod relay;
+mod reply;
+mod sign_in;
+mod signing;
+
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::panic::AssertUnwindSafe;
+use std::rc::Rc;
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http::header::{ACCEPT, AUTHORIZATION, CONNECTION, HOST, LOCATION, USER_AGENT};
+use http::request::Parts;
+use http::uri::Authority;
+use http::{HeaderMap, Method, StatusCode, Uri};
+use http_body::Body;
+use hyper::body::Incoming;
+use serde_json::json;
+
+use super::answer::{self, Answer};
+use super::auth::{Arrival, Payload, parse_decimal};
+use super::body::{Checksums, Expected, RequestBody};
+use super::error::{Code, Failure};
+use super::target::{Query, Target};
+use super::token_service::browser::{RETURN, is_of_console};
+use super::watch::Watch;
+use super::{MetricsPage, Server};
+use crate::console::Site;
+use crate::console::assets::Asset;
+use crate::console::history::History;
+use crate::console::session::PageToken;
+use crate::policy::{Action, Home, Policy};
+use reply::Reply;
+use signing::Visitor;
+
+/// Of what pages send that is no object.
+const DOCUMENT_BYTES_MAX: usize = 256 << 10;
+
+/// The console of a node, on the one core that serves it.
+pub(crate) struct Console {
+    pub(crate) site: Site,
+    pub(crate) history: RefCell<History>,
+}
+
+/// One request to the console, without its body.
+struct Visit<M: Mailbox, R: Runtime> {
+    server: Server<M, R>,
+    console: Rc<Console>,
+    head: Parts,
+    query: Query,
+    arrival: Arrival,
+    watch: Rc<Watch<R>>,
+}
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    pub(super) async fn respond_as_console(
+        &self,
+        console: &Rc<Console>,
+        request: http::Request<Incoming>,
+        peer: IpAddr,
+        watch: &Rc<Watch<R>>,
+    ) -> Reply {
+        let (head, mut body) = request.into_parts();
+        let work = async {
+            let now_ms = self.inner.runtime.wall().0;
+            let visit = Visit {
+                server: self.clone(),
+                console: Rc::clone(console),
+                query: Target::parse("/", head.uri.query())?.query,
+                head,
+                arrival: Arrival { peer, is_secure: self.inner.scheme == "https", now_ms },
+                watch: Rc::clone(watch),
+            };
+            visit.answer(&mut body).await
+        };
+        let outcome = AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
+            tracing::error!("a request to the console panicked");
+            Err(Failure::new(Code::InternalError, "The request failed by a fault of the server."))
+        });
+        let mut reply = outcome.unwrap_or_else(|failure| reply::refusal(&failure));
+        if !body.is_end_stream() {
+            answer::set(&mut reply, CONNECTION, "close");
+            watch.leaves_rest();
+        }
+        reply::finish(reply, Rc::clone(watch))
+    }
+
+    /// On the port of S3: for a person who opens `/`, or comes back from a sign-in that the console began.
+    pub(super) fn way_to_console(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        headers: &HeaderMap,
+    ) -> Option<Answer<M, R>> {
+        let site = self.inner.console.as_ref().filter(|_| method == Method::GET)?;
+        let is_meant = match (uri.path(), uri.query()) {
+            ("/", None) => {
+                site.draws_browsers
+                    && !headers.contains_key(AUTHORIZATION)
+                    && text(headers, ACCEPT.as_str())?.contains("text/html")
+                    && text(headers, USER_AGENT.as_str())?.contains("Mozilla")
+            }
+            (RETURN, Some(query)) => is_of_console(query),
+            _ => false,
+        };
+        if !is_meant {
+            return None;
+        }
+        let url = site.url_of_console(self.inner.scheme, &host(headers)?)?;
+        let mut answer = answer::empty(StatusCode::TEMPORARY_REDIRECT);
+        answer::set(&mut answer, LOCATION, &format!("{url}{}", uri.path_and_query()?));
+        Some(answer)
+    }
+}
+
+impl<M: Mailbox, R: Runtime> Visit<M, R> {
+    async fn answer(self, body: &mut Incoming) -> Result<Reply, Failure> {
+        let Some(call) = self.head.uri.path().strip_prefix("/api/") else { return self.file() };
+        let asked = (self.head.method.as_str(), call);
+        let page = self.page_token(asked)?;
+        match asked {
+            ("GET", "session") => return self.tell_session(&page).await,
+            ("POST", "session") => return self.sign_in(&page, body).await,
+            ("DELETE", "session") => return Ok(self.keep(&page, "")),
+            ("POST", "provider") => return self.send_to_provider(&page).await,
+            _ => {}
+        }
+        let Some(visitor) = self.visitor(&page).await? else { return Ok(reply::no_session()) };
+        match asked {
+            ("GET" | "HEAD" | "PUT" | "POST" | "DELETE", "relay") => {
+                self.relay(&visitor, body).await
+            }
+            ("POST", "archive") => self.archive(visitor, body).await,
+            ("POST", "link") => self.link(&visitor),
+            ("POST", "check") => self.check_policy(body).await,
+            ("GET", "figures") => self.figures(&visitor).await,
+            _ => Err(Failure::not_implemented(&format!("The call {call:.32} of the console"))),
+        }
+    }
+
+    fn file(&self) -> Result<Reply, Failure> {
+        let (path, query) = (self.head.uri.path(), self.head.uri.query().unwrap_or_default());
+        let reads = matches!(self.head.method, Method::GET | Method::HEAD);
+        let is_signed = self.header("authorization").is_some_and(|one| one.starts_with("AWS"));
+        if !reads || is_signed || self.query.has("X-Amz-Signature") {
+            let text = format!("This is the console; S3 is served at {}.", self.url_of_s3()?);
+            let failure = Failure::new(Code::InvalidArgument, text);
+            return Ok(reply::refusal_of_s3(&failure, path));
+        }
+        Ok(match (Asset::at(path), path) {
+            (Some(asset), _) => reply::asset(asset, &self.head.headers),
+            (None, RETURN) if is_of_console(query) => {
+                reply::redirect(&format!("./#/returned?{query}"))
+            }
+            (None, RETURN) => reply::redirect(&format!("{}{RETURN}?{query}", self.url_of_s3()?)),
+            // Bookmarks of another console, as `/login`.
+            (None, _) => {
+                let depth = path.matches('/').count().saturating_sub(1);
+                reply::redirect(&format!("./{}", "../".repeat(depth)))
+            }
+        })
+    }
+
+    /// It stands in a header, which no other origin can have sent. Where a browser fetches by itself (images, downloads)
+    /// it stands in the address, and is good for reading only.
+    fn page_token(&self, asked: (&str, &str)) -> Result<PageToken, Failure> {
+        let only_reads = matches!(asked, ("GET", "relay") | ("POST", "archive"));
+        let in_address = self.query.get("token").filter(|_| only_reads);
+        let token = self.header("x-console-token").or(in_address).and_then(PageToken::parse);
+        // Browsers say so over HTTPS and on loopback.
+        let is_own = matches!(self.header("sec-fetch-site"), None | Some("same-origin" | "none"));
+        token.filter(|_| is_own).ok_or_else(|| {
+            Failure::new(Code::AccessDenied, "Only the pages of the console may ask this.")
+        })
+    }
+
+    fn link(&self, visitor: &Visitor) -> Result<Reply, Failure> {
+        let (uri, seconds) = (self.relayed_uri()?, self.number("seconds")?);
+        let (url, ends_ms) = visitor.link(&self.url_of_s3()?, &uri, seconds, &self.server)?;
+        Ok(reply::json(&json!({ "url": url, "endsMs": ends_ms })))
+    }
+
+    /// By the reader that will take the policy when it is saved.
+    async fn check_policy(&self, body: &mut Incoming) -> Result<Reply, Failure> {
+        let document = self.read(body, DOCUMENT_BYTES_MAX).await?;
+        let home = self.query.filled("bucket").map_or(Home::User, Home::Bucket);
+        Ok(reply::json(&json!({ "fault": Policy::parse(&document, home).err() })))
+    }
+
+    /// Metrics and their past, for whoever may read metrics.
+    async fn figures(&self, visitor: &Visitor) -> Result<Reply, Failure> {
+        if !self.standing(visitor).await?.actions.contains(&Action::Prometheus) {
+            return Err(Failure::new(Code::AccessDenied, "Figures need admin:Prometheus."));
+        }
+        let span_ms = self.number("seconds")?.saturating_mul(1000);
+        let from_ms = self.arrival.now_ms.saturating_sub(span_ms);
+        let metrics = (self.server.inner.metrics.page)(MetricsPage::Cluster).await;
+        let samples = self.console.history.borrow().since(from_ms);
+        Ok(reply::json(&json!({ "metrics": metrics, "samples": samples })))
+    }
+
+    fn url_of_s3(&self) -> Result<String, Failure> {
+        if let Some(url) = self.server.public_url() {
+            return Ok(url.to_owned());
+        }
+        let host = host(&self.head.headers).ok_or_else(|| unclear("host"))?;
+        Ok(self.console.site.url_of_s3(self.server.inner.scheme, &host))
+    }
+
+    async fn read(&self, body: &mut Incoming, bytes_max: usize) -> Result<Bytes, Failure> {
+        let expected = Expected::new(Payload::Unsigned, &self.head.headers, Checksums::BODY)?;
+        let long =
+            || Failure::new(Code::InvalidRequest, format!("It has more than {bytes_max} bytes."));
+        RequestBody::new(body, &self.watch, expected).document_within(bytes_max, long).await
+    }
+
+    fn header(&self, name: &str) -> Option<&str> {
+        text(&self.head.headers, name)
+    }
+
+    fn number(&self, name: &str) -> Result<u64, Failure> {
+        self.query.get(name).and_then(parse_decimal).ok_or_else(|| unclear(name))
+    }
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}
+
+fn host(headers: &HeaderMap) -> Option<Authority> {
+    text(headers, HOST.as_str())?.parse().ok()
+}
+
+fn unclear(what: &str) -> Failure {
+    Failure::new(Code::InvalidRequest, format!("The {what} of the request cannot be understood."))
+}

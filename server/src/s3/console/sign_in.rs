@@ -1,0 +1,206 @@
+//! Sessions begin, are recognised and end here. The secret of a session is looked up anew for every request, where
+//! that of a signed request is.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use futures_util::future::{Either, select};
+use http::header::{COOKIE, SET_COOKIE};
+use http::{HeaderValue, Request, StatusCode, Uri};
+use hyper::body::Incoming;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::reply::{self, Reply};
+use super::signing::Visitor;
+use super::{Visit, unclear};
+use crate::console::session::{Claimed, LASTS_SECONDS, PageToken, Session};
+use crate::identity::{Secret, Temporary};
+use crate::policy::{Action, Scope};
+use crate::s3::auth::Head;
+use crate::s3::error::{Code, Failure};
+use crate::s3::target::Target;
+use crate::s3::token_service::browser::RETURN;
+use crate::s3::token_service::pages::name_of;
+use crate::trace::Signer;
+
+const SHOWN_BYTES_MAX: usize = 16 << 10;
+/// Whoever is refused waits so long.
+const REFUSAL_TAKES: Duration = Duration::from_millis(500);
+/// Root signs in also while the drives that know the providers do not answer.
+const PROVIDERS_PATIENCE: Duration = Duration::from_secs(2);
+
+/// What somebody signs in with.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Shown {
+    /// An access key, or a name that the directory knows.
+    Secret { name: String, secret: String },
+    /// The sealed attempt, and the query that the provider has sent the browser back with.
+    Code { attempt: String, query: String },
+}
+
+/// Who a visitor is to the admin API. Pages leave out by it what would be refused.
+pub(super) struct Standing {
+    name: String,
+    /// It is a user that the store keeps, and has signed in with that one's own secret.
+    owns_secret: bool,
+    pub(super) actions: Vec<Action>,
+}
+
+impl<M: Mailbox, R: Runtime> Visit<M, R> {
+    /// `None`: there is no session, or it has ended.
+    pub(super) async fn visitor(&self, page: &PageToken) -> Result<Option<Visitor>, Failure> {
+        let lines = self.head.headers.get_all(COOKIE).iter();
+        let cookies: Vec<_> = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
+        let Some(claimed) = Claimed::among(&cookies.join(";"), page) else { return Ok(None) };
+        let found = self.server.secret_of(claimed.names()).await?;
+        Ok(found.and_then(|(secret, expires_ms)| {
+            let session = claimed.verify(page, &secret, self.arrival.now_ms)?;
+            Some(Visitor { session, secret, expires_ms })
+        }))
+    }
+
+    /// Who is signed in, or else by what one can.
+    pub(super) async fn tell_session(&self, page: &PageToken) -> Result<Reply, Failure> {
+        // Where it cannot be looked up, root at least can sign in.
+        let Ok(Some(visitor)) = self.visitor(page).await else {
+            return Ok(reply::json(&json!({ "providers": self.providers().await })));
+        };
+        let Standing { name, owns_secret, actions } = self.standing(&visitor).await?;
+        let session = json!({
+            "name": name,
+            "ownsSecret": owns_secret,
+            "actions": actions.iter().map(Action::to_string).collect::<Vec<_>>(),
+            "endpoint": self.url_of_s3()?,
+            "version": env!("CARGO_PKG_VERSION"),
+        });
+        Ok(reply::json(&json!({ "session": session })))
+    }
+
+    async fn providers(&self) -> Vec<Value> {
+        let inner = &self.server.inner;
+        let late = pin!(inner.runtime.sleep(PROVIDERS_PATIENCE));
+        let Either::Left((Ok(all), _)) = select(pin!(inner.identities.providers()), late).await
+        else {
+            return Vec::new();
+        };
+        let offered = all.openid.iter().filter(|one| one.client.is_offered);
+        offered.map(|one| json!({ "name": one.name, "title": one.client.title })).collect()
+    }
+
+    pub(super) async fn standing(&self, visitor: &Visitor) -> Result<Standing, Failure> {
+        let mut request = Request::new(());
+        visitor.sign(&mut request, &self.server)?;
+        let (target, headers) = (&Target::parse("/", None)?, request.headers());
+        let mut head = Head { method: "GET", target, headers, body_sha256: None, claimant: None };
+        let claimant = self.server.claimant(&head).await?;
+        head.claimant = claimant.as_ref();
+        let administrator = self.server.inner.gate.administrator(&head, self.arrival)?;
+        let verdict = |action, about| administrator.verdict(action, &about);
+        let asking = administrator.asking(&verdict);
+        let may = |action: &Action| action.scope() == Scope::Administration && asking.may(*action);
+        Ok(Standing {
+            name: asking.guest.map_or(asking.user, name_of).to_owned(),
+            owns_secret: claimant.is_some() && asking.user == asking.access_key,
+            actions: Action::ALL.iter().copied().filter(may).collect(),
+        })
+    }
+
+    pub(super) async fn sign_in(
+        &self,
+        page: &PageToken,
+        body: &mut Incoming,
+    ) -> Result<Reply, Failure> {
+        let shown = self.read(body, SHOWN_BYTES_MAX).await?;
+        let outcome = match serde_json::from_slice(&shown).map_err(|_| unclear("body"))? {
+            Shown::Secret { name, secret } => self.by_secret(&name, Secret::new(secret)).await,
+            Shown::Code { attempt, query } => {
+                let (sealed, query) =
+                    ((&*page.purpose(), &*attempt), Target::parse("/", Some(&query))?.query);
+                let made = self.server.end_for_console(sealed, &query, self.arrival).await;
+                made.map(|made| self.guest(made))
+            }
+        };
+        self.account_for(&outcome).await;
+        if outcome.is_err() {
+            self.server.inner.runtime.sleep(REFUSAL_TAKES).await;
+        }
+        let Visitor { session, secret, .. } = outcome?;
+        Ok(self.keep(page, &session.signed(page, &secret)))
+    }
+
+    /// The directory is never shown what was meant as the secret of an access key that is in use.
+    async fn by_secret(&self, name: &str, shown: Secret) -> Result<Visitor, Failure> {
+        let wrong = || Failure::new(Code::AccessDenied, "The name or the secret is wrong.");
+        match self.server.secret_of((name, None)).await? {
+            Some((secret, expires_ms)) if secret == shown => {
+                Ok(Visitor { session: self.begin(name.to_owned(), None), secret, expires_ms })
+            }
+            Some(_) => Err(wrong()),
+            None => {
+                let shown = (name, shown.reveal());
+                let made = self.server.let_in_to_console(shown, LASTS_SECONDS, self.arrival);
+                made.await?.map(|made| self.guest(made)).ok_or_else(wrong)
+            }
+        }
+    }
+
+    fn guest(&self, made: Temporary) -> Visitor {
+        let session = self.begin(made.access_key, Some(made.token));
+        Visitor { session, secret: made.secret, expires_ms: Some(made.expires_ms) }
+    }
+
+    fn begin(&self, access_key: String, session_token: Option<String>) -> Session {
+        Session { access_key, session_token, ends_ms: self.arrival.now_ms + LASTS_SECONDS * 1000 }
+    }
+
+    /// Traces and audits tell of a sign-in as of a call of the token service.
+    async fn account_for(&self, outcome: &Result<Visitor, Failure>) {
+        let mut head = self.head.clone();
+        head.uri = Uri::from_static("/?Action=ConsoleSignIn");
+        let id = format!("{:016X}", self.server.inner.runtime.random_u64());
+        let Some(traced) = self.server.trace(&head, 0, self.arrival.peer, &id) else { return };
+        traced.asks_for("ConsoleSignIn");
+        let status = match outcome {
+            Ok(visitor) => {
+                let access_key = visitor.session.access_key.clone();
+                let standing = self.standing(visitor).await.ok();
+                traced.is_signed_by(standing.map(|one| Signer { access_key, user: one.name }));
+                StatusCode::OK
+            }
+            Err(failure) => {
+                traced.fails(failure);
+                failure.code.status()
+            }
+        };
+        traced.is_answered(status, Vec::new());
+        traced.ends(0, 0);
+    }
+
+    /// Where the operator has given the console no address, providers know that of S3 alone, which sends browsers on.
+    pub(super) async fn send_to_provider(&self, page: &PageToken) -> Result<Reply, Failure> {
+        let site = &self.console.site;
+        let base = match (site.public_url(), site.named) {
+            (Some(url), _) => url.to_owned(),
+            (None, Some(_)) => self.server.origin_asked(&self.head.headers),
+            (None, None) => self.url_of_s3()?,
+        };
+        let name = self.query.get("name").unwrap_or_default();
+        let (url, attempt) =
+            self.server.begin_for_console(name, base + RETURN, &page.purpose()).await?;
+        Ok(reply::json(&json!({ "url": url, "attempt": attempt })))
+    }
+
+    /// Has the browser keep this cookie, or none where it is empty.
+    pub(super) fn keep(&self, page: &PageToken, value: &str) -> Reply {
+        let is_secure = self.server.origin_asked(&self.head.headers).starts_with("https:");
+        let mut reply = reply::json(&json!({}));
+        for cookie in page.cookies(value, is_secure) {
+            reply.headers_mut().append(SET_COOKIE, HeaderValue::try_from(cookie).expect("ASCII"));
+        }
+        reply
+    }
+}

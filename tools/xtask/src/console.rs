@@ -1,0 +1,83 @@
+//! `cargo xtask console`: the pages of the console are checked, built, compared with the files that the server embeds,
+//! and used in a headless Chromium against real servers.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+
+use crate::verdict::Verdict;
+use crate::{command, server};
+
+const LIMIT: Duration = Duration::from_secs(20 * 60);
+
+#[derive(Args)]
+pub(crate) struct Options {
+    /// The server to test, in place of the one that is built here
+    #[arg(long, value_name = "PROGRAM")]
+    server: Option<PathBuf>,
+    /// Format the sources and write the embedded files anew, and test nothing
+    #[arg(long)]
+    write: bool,
+    /// Keep pictures of every view in this folder: light and dark, phone and wide
+    #[arg(long, value_name = "FOLDER")]
+    screenshots: Option<PathBuf>,
+}
+
+pub(crate) fn run(options: &Options) -> Result<Verdict> {
+    succeed(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"])?;
+    let mut verdict = Verdict::default();
+    let scripts: &[&str] = match options.write {
+        true => &["format", "check:types", "build"],
+        false => &["check:format", "check:types", "check:dist"],
+    };
+    for script in scripts {
+        verdict.check(script, succeed(&["run", "--silent", script]).map(|()| String::new()));
+    }
+    if !options.write {
+        verdict += in_browser(options)?;
+    }
+    println!("{verdict}");
+    Ok(verdict)
+}
+
+fn in_browser(options: &Options) -> Result<Verdict> {
+    let chromium = std::env::var_os("CHROMIUM").map(PathBuf::from);
+    let chromium = chromium.or_else(|| command::find_program("chromium"));
+    let chromium = chromium.context("there is no chromium on PATH: install it, or set CHROMIUM")?;
+    let program = std::path::absolute(server::program(options.server.as_deref())?)?;
+    let mut tests = npm(&["test", "--silent"])?;
+    tests.env("CHROMIUM", chromium).env("SERVER", program);
+    tests.env("DRIVES", command::target().join("console"));
+    if let Some(folder) = &options.screenshots {
+        tests.env("SCREENSHOTS", std::path::absolute(folder)?);
+    }
+    let mut verdict = Verdict::default();
+    let status = command::lines(&mut tests, LIMIT, |line| {
+        println!("{line}");
+        let count = |name| line.strip_prefix(name).and_then(|count| count.parse().ok());
+        verdict.passed += count("ℹ pass ").unwrap_or(0);
+        verdict.failed += count("ℹ fail ").unwrap_or(0);
+    })?;
+    if verdict.failed == 0 && (!status.success() || verdict.passed == 0) {
+        verdict += Verdict::of(false);
+    }
+    Ok(verdict)
+}
+
+fn succeed(arguments: &[&str]) -> Result<()> {
+    let status = command::lines(&mut npm(arguments)?, LIMIT, |line| println!("{line}"))?;
+    ensure!(status.success(), "npm {} has failed", arguments.join(" "));
+    Ok(())
+}
+
+fn npm(arguments: &[&str]) -> Result<Command> {
+    let npm =
+        command::find_program("npm").context("there is no npm on PATH: install Node.js 20")?;
+    let mut npm = Command::new(npm);
+    npm.args(arguments).current_dir(command::repository().join("server/console"));
+    npm.env("NO_COLOR", "1");
+    Ok(npm)
+}
