@@ -11,6 +11,7 @@ pub(crate) mod session;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
+use http::Uri;
 use http::uri::Authority;
 
 use crate::environment::Environment;
@@ -30,6 +31,8 @@ pub struct Site {
     clients: SocketAddr,
     /// Where browsers reach it through a proxy.
     url: Option<String>,
+    /// Of that address.
+    pub(crate) public_host: Option<String>,
     /// Browsers that open the port of S3 are sent here.
     pub(crate) draws_browsers: bool,
     listening: Arc<OnceLock<SocketAddr>>,
@@ -64,6 +67,7 @@ impl Site {
         Some(Self {
             named,
             clients,
+            public_host: url.as_ref().and_then(|url| host_as_sent(url.value.trim())),
             url: url.map(|url| url.value.trim().trim_end_matches('/').to_owned()),
             draws_browsers: is_set("BROWSER_REDIRECT"),
             listening: Arc::default(),
@@ -110,4 +114,12 @@ fn beside(scheme: &str, (host, own): (&Authority, IpAddr), other: SocketAddr) ->
         true => format!("{scheme}://{}:{}", host.host(), other.port()),
         false => format!("{scheme}://{other}"),
     }
+}
+
+/// The host of an address. Browsers write it in lower case, and leave out the usual port.
+pub(crate) fn host_as_sent(url: &str) -> Option<String> {
+    let uri: Uri = url.to_ascii_lowercase().parse().ok()?;
+    let usual = if uri.scheme_str()? == "https" { ":443" } else { ":80" };
+    let host = uri.authority()?.as_str();
+    Some(host.strip_suffix(usual).unwrap_or(host).to_owned())
 }

@@ -28,8 +28,15 @@ function formatter(options: Intl.DateTimeFormatOptions) {
 }
 
 export const moment = formatter({ dateStyle: "medium", timeStyle: "short" });
+export const exactMoment = formatter({ dateStyle: "medium", timeStyle: "medium" });
 export const clock = formatter({ timeStyle: "medium", hourCycle: "h23" });
 
 export const sum = (values: number[]) => values.reduce((total, value) => total + value, 0);
-export const indented = (document: unknown) => JSON.stringify(document, null, 2);
 export const fileName = (key: string) => key.slice(key.lastIndexOf("/") + 1) || key;
+
+/** JSON with short lists of texts on one line. No text in JSON holds a line break. */
+export const indented = (document: unknown) =>
+  JSON.stringify(document, null, 2).replace(/\[\n(?: *".*",?\n)+ *\]/g, (list) => {
+    const line = list.replace(/,\n */g, ", ").replace(/\n */g, "");
+    return line.length <= 64 ? line : list;
+  });

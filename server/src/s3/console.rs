@@ -46,6 +46,10 @@ use signing::Visitor;
 /// Of what pages send that is no object.
 const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 
+/// A page still runs under it, in an origin that is nobody else's.
+pub(super) const APART: &str =
+    "sandbox allow-scripts allow-forms allow-modals allow-popups allow-downloads";
+
 /// The console of a node, on the one core that serves it.
 pub(crate) struct Console {
     pub(crate) site: Site,
@@ -93,6 +97,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             watch.leaves_rest();
         }
         reply::finish(reply, Rc::clone(watch))
+    }
+
+    /// Whether a request to S3 came by a proxy that serves the console at the same origin, below some path.
+    pub(super) fn is_at_origin_of_console(&self, headers: &HeaderMap) -> bool {
+        let own = self.inner.console.as_ref().and_then(|site| site.public_host.as_deref());
+        own.is_some_and(|own| text(headers, HOST.as_str()) == Some(own))
     }
 
     /// On the port of S3: for a person who opens `/`, or comes back from a sign-in that the console began.

@@ -9,7 +9,7 @@ use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::header::{CONNECTION, DATE, EXPECT, HOST, HeaderName, SERVER};
+use http::header::{CONNECTION, CONTENT_SECURITY_POLICY, DATE, EXPECT, HOST, HeaderName, SERVER};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Uri, Version};
 use http_body::Body;
@@ -25,7 +25,7 @@ use super::tally::Flight;
 use super::target::Target;
 use super::token_service::browser::Step;
 use super::watch::Watch;
-use super::{Server, attributes, auth, date, origins, token_service};
+use super::{Server, attributes, auth, console, date, origins, token_service};
 use crate::trace::secrets;
 
 /// S3's limit for names and values of headers together, in bytes.
@@ -58,6 +58,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let is_for_token =
             hosted.is_none() && token_service::is_meant(&method, &uri, &parts.headers);
         let is_sign_in = hosted.is_none() && Step::of(&method, &uri).is_some();
+        let is_beside_console = self.is_at_origin_of_console(&parts.headers);
         let now_ms = self.inner.runtime.wall().0;
         let arrival = Arrival { peer, is_secure: self.inner.scheme == "https", now_ms };
         let bucket = hosted.clone();
@@ -106,6 +107,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             watch.leaves_rest();
         }
         self.complete_headers(&mut answer, &request_id);
+        if is_beside_console {
+            let apart = HeaderValue::from_static(console::APART);
+            answer.headers_mut().append(CONTENT_SECURITY_POLICY, apart);
+        }
         // What goes by a cookie is open to no other page.
         if let Some(page) = page.filter(|_| !is_sign_in) {
             self.open_to_page(&mut answer, &page).await;

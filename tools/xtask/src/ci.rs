@@ -96,6 +96,7 @@ fn steps() -> Result<Vec<Step>> {
     let tool = "run --release --quiet --package xtask --example xtask --";
     steps.push(Step::new("fuzz", &format!("{tool} fuzz --inputs 30000 --seed 2 --unoptimised")));
     steps.push(Step::new("clients", &format!("{tool} clients --short")));
+    steps.push(Step::new("console", &format!("{tool} console")));
     steps.push(Step::new("chaos", &format!("{tool} chaos --short")));
     steps.push(Step::new("chaos-of-nodes", &format!("{tool} chaos --nodes --short")));
     match crate::upgrade::released::hindrance() {

@@ -3,7 +3,7 @@
 import { LogIn } from "lucide-preact";
 import { useLayoutEffect } from "preact/hooks";
 import { admin } from "../api/admin";
-import { type Standing, signIn, signInAt, standing } from "../api/session";
+import { type Standing, forget, signIn, signInAt, standing } from "../api/session";
 import { FormDialog } from "../ui/dialog";
 import { Field, type Values, useSubmit } from "../ui/form";
 import { Button, Problem } from "../ui/parts";
@@ -16,9 +16,10 @@ export const Brand = () => (
 );
 
 export function SignIn({ providers = [], error }: Standing) {
-  const form = useSubmit((values) =>
-    signIn({ name: values.text("name").trim(), secret: values.text("secret") }),
-  );
+  const form = useSubmit(async (values) => {
+    await forget();
+    await signIn({ name: values.text("name").trim(), secret: values.text("secret") });
+  });
   const leave = (name: string) =>
     signInAt(name).catch((error) => standing.set({ providers, error }));
   useLayoutEffect(() => {

@@ -93,3 +93,17 @@ export function setBlocks(bucket: string, names: string[]) {
   );
   return put(bucket, "publicAccessBlock", names.length > 0 ? document : "");
 }
+
+export async function ownership(bucket: string): Promise<string> {
+  const told = await ask("GET", setting(bucket, "ownershipControls")).catch(
+    unless("OwnershipControlsNotFoundError", null),
+  );
+  return told?.querySelector("ObjectOwnership")?.textContent ?? "";
+}
+
+export const setOwnership = (bucket: string, ObjectOwnership: string) =>
+  put(
+    bucket,
+    "ownershipControls",
+    ObjectOwnership && xml.write("OwnershipControls", { Rule: { ObjectOwnership } }),
+  );

@@ -16,13 +16,14 @@ export class Refusal extends Error {
 
 export const unreachable = () => new Refusal(0, "", "The server cannot be reached.");
 
-export function pageToken(): string {
-  if (!localStorage.getItem("token")) {
-    const drawn = [...crypto.getRandomValues(new Uint8Array(32))];
-    localStorage.setItem("token", drawn.map((byte) => byte.toString(16).padStart(2, "0")).join(""));
-  }
-  return localStorage.getItem("token")!;
+export function drawPageToken(): string {
+  const drawn = [...crypto.getRandomValues(new Uint8Array(32))];
+  const token = drawn.map((byte) => byte.toString(16).padStart(2, "0")).join("");
+  localStorage.setItem("token", token);
+  return token;
 }
+
+export const pageToken = () => localStorage.getItem("token") ?? drawPageToken();
 
 export const address = (name: string, query: Query) => `api/${name}${queryText(query)}`;
 

@@ -59,15 +59,13 @@ export async function list(bucket: string, query: Query): Promise<Listing> {
   );
   const decoded = (of: Element, name: string) =>
     decodeURIComponent(xml.text(of, name).replaceAll("+", " "));
-  const folders = xml
-    .children(page, "CommonPrefixes")
-    .map((one): Entry => ({
-      key: decoded(one, "Prefix"),
-      kind: "folder",
-      size: 0,
-      modified: "",
-      isLatest: true,
-    }));
+  const folders = xml.children(page, "CommonPrefixes").map((one): Entry => ({
+    key: decoded(one, "Prefix"),
+    kind: "folder",
+    size: 0,
+    modified: "",
+    isLatest: true,
+  }));
   const objects = xml.children(page, "Contents", "Version", "DeleteMarker").map((one): Entry => ({
     key: decoded(one, "Key"),
     kind: one.localName === "DeleteMarker" ? "marker" : "object",
@@ -207,7 +205,7 @@ export async function setTags(place: Place, tags: Pairs) {
 }
 
 /** For what the browser fetches by itself. It is good in this browser alone. */
-export const source = (place: ObjectPlace, as?: "pdf" | "svg") =>
+export const source = (place: ObjectPlace, as?: "svg") =>
   address("relay", { to: target(place), as, name: fileName(place.key), token: pageToken() });
 
 export const link = (place: ObjectPlace, seconds: number) =>

@@ -1,7 +1,7 @@
 // Who is signed in. What it says of rights only tidies the pages: the server decides each request.
 
 import { Shared, route } from "../state";
-import { call, json } from "./http";
+import { call, drawPageToken, json } from "./http";
 
 export interface Session {
   name: string;
@@ -31,10 +31,12 @@ export async function signIn(
   shown: { name: string; secret: string } | { attempt: string; query: string },
 ) {
   await call("POST", "session", {}, { body: JSON.stringify(shown) });
+  localStorage.setItem("signed in", String(Date.now()));
   await look(new Error("This browser has not kept the cookie of the session."));
 }
 
 export async function signInAt(name: string) {
+  await forget();
   const { url, attempt } = await json<{ url: string; attempt: string }>(
     call("POST", "provider", { name }),
   );
@@ -44,15 +46,20 @@ export async function signInAt(name: string) {
 }
 
 /** Without the token the session is over in this browser, whether or not the server answers. */
-export async function signOut() {
+export async function forget() {
   await call("DELETE", "session").catch(() => {});
-  localStorage.removeItem("token");
+  drawPageToken();
+}
+
+export async function signOut() {
+  await forget();
   location.replace("./");
 }
 
 export function begin() {
   addEventListener("sessionend", () => look(new Error("Your session has ended. Sign in again.")));
-  addEventListener("storage", ({ key }) => key === "token" && look());
+  // Other tabs follow.
+  addEventListener("storage", ({ key }) => (key === "token" || key === "signed in") && look());
   const { path, query } = route.value;
   if (path !== "returned") return look();
   const attempt = sessionStorage.getItem("attempt") ?? "";

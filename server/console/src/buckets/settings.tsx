@@ -48,6 +48,7 @@ export function BucketSettings({ bucket }: Of) {
       </div>
       <Policy bucket={bucket} />
       <Cors bucket={bucket} />
+      <Ownership bucket={bucket} />
       <Card
         title="Delete bucket"
         about="This cannot be undone."
@@ -185,6 +186,26 @@ const Blocks = ({ bucket }: Of) => (
       ))
     }
     save={(values) => buckets.setBlocks(bucket, values.list("on"))}
+  />
+);
+
+const OWNERSHIPS = ["", "BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"];
+
+const Ownership = ({ bucket }: Of) => (
+  <Setting
+    title="Object ownership"
+    about="BucketOwnerEnforced refuses ACLs that name others."
+    load={() => buckets.ownership(bucket)}
+    view={(rule) => <Badge>{rule || "Not set"}</Badge>}
+    fields={(rule) => (
+      <Select
+        label="Rule"
+        name="rule"
+        initial={OWNERSHIPS.indexOf(rule)}
+        options={OWNERSHIPS.map((one, at) => [one || "Not set", at])}
+      />
+    )}
+    save={(values) => buckets.setOwnership(bucket, OWNERSHIPS[Number(values.text("rule"))])}
   />
 );
 

@@ -4,7 +4,7 @@ import { Download, History, Pencil, Share2, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import * as s3 from "../api/s3";
 import { Tags } from "../buckets/settings";
-import { bytes, count, fileName, moment } from "../format";
+import { bytes, count, exactMoment, fileName, moment } from "../format";
 import { type Query, go, href, useLoad } from "../state";
 import { Dialog, FormDialog, confirmDeletion, show } from "../ui/dialog";
 import { Copyable, Field, PairFields, Select } from "../ui/form";
@@ -156,7 +156,7 @@ function Versions({ place, to }: Of & { to: (changes: Query) => string }) {
         done="Version restored"
         onSubmit={() => s3.restore({ ...place, versionId })}
       >
-        <p>A copy of the version of {moment(modified)} becomes the current one.</p>
+        <p>A copy of the version of {exactMoment(modified)} becomes the current one.</p>
       </FormDialog>,
     );
   const remove = ({ versionId, kind }: s3.Entry) =>
@@ -184,13 +184,13 @@ function Versions({ place, to }: Of & { to: (changes: Query) => string }) {
                     <>
                       <span class="row">
                         {kind === "marker" ? (
-                          moment(modified)
+                          exactMoment(modified)
                         ) : (
                           <a
                             class="name"
                             href={to({ versionId: isLatest ? undefined : versionId })}
                           >
-                            {moment(modified)}
+                            {exactMoment(modified)}
                           </a>
                         )}
                         {kind === "marker" ? (

@@ -1,8 +1,8 @@
 // What an object holds. Text and tables are read by ranges and shown as text; images, sound and
-// video are attachments in elements that run nothing; a PDF is a sandboxed document of no origin.
+// video are attachments in elements that run nothing; a PDF goes to the browser's own viewer.
 
 import { File, FileAudio, FileImage, FileSpreadsheet, FileText, FileVideo } from "lucide-preact";
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import * as s3 from "../api/s3";
 import { bytes, count, fileName } from "../format";
 import { useLoad } from "../state";
@@ -11,6 +11,7 @@ import { Table } from "../ui/table";
 import { type Sheet, readCsv } from "./sheet";
 
 const TEXT_BYTES = 256 << 10;
+const PDF_BYTES_MAX = 64 << 20;
 
 const KINDS = [
   ["image", FileImage, /\.(png|jpe?g|gif|webp|avif|bmp|ico|svg)$/i, /^image\//],
@@ -52,8 +53,8 @@ export function Preview({ place, head }: Of) {
     case "audio":
       return <audio {...media} controls preload="metadata" aria-label={name} />;
     case "pdf":
-      return navigator.pdfViewerEnabled ? (
-        <iframe class="preview" title={name} src={s3.source(place, "pdf")} />
+      return navigator.pdfViewerEnabled && head.size <= PDF_BYTES_MAX ? (
+        <Pdf place={place} head={head} />
       ) : (
         <None />
       );
@@ -62,6 +63,20 @@ export function Preview({ place, head }: Of) {
     default:
       return <Text place={place} head={head} isTable={kind === "csv"} />;
   }
+}
+
+/** From memory: a PDF can read its own address, and that of an object holds the page's token. */
+function Pdf({ place, head }: Of) {
+  const load = useLoad(async () => {
+    const content = await s3.range(place, head, 0, head.size);
+    return URL.createObjectURL(new Blob([content], { type: "application/pdf" }));
+  });
+  useEffect(() => () => URL.revokeObjectURL(load.data ?? ""), [load.data]);
+  return (
+    <Loaded load={load}>
+      {(url) => <iframe class="preview" title={fileName(place.key)} src={url} />}
+    </Loaded>
+  );
 }
 
 function Text({ place, head, isTable }: Of & { isTable: boolean }) {

@@ -25,22 +25,28 @@ export async function download({ bucket, prefix }: Where, entries: s3.Entry[]) {
   if (names.length === 0) throw new Error("There are no objects in what is selected.");
   const wanted = JSON.stringify({ bucket, prefix, names });
   if (String(new URLSearchParams({ wanted })).length > ARCHIVE_FORM_BYTES_MAX) throw tooMany;
-  // A download that fails cannot say why.
-  await s3.head({ bucket, key: prefix + names[0] });
   const name =
     fileName((entries.length === 1 ? entries[0].key : prefix).replace(/\/$/, "")) || bucket;
   const action = address("archive", { name: `${name}.zip`, token: pageToken() });
-  const form = Object.assign(document.createElement("form"), { method: "post", action });
-  form.append(
-    Object.assign(document.createElement("input"), {
-      type: "hidden",
-      name: "wanted",
-      value: wanted,
-    }),
-  );
-  document.body.append(form);
+  await post(action, wanted);
+}
+
+/** Never succeeds: a download is the browser's from its first byte. A frame that loads has got none. */
+function post(action: string, wanted: string): Promise<never> {
+  const target = `archive-${Date.now()}`;
+  const frame = Object.assign(document.createElement("iframe"), { name: target, hidden: true });
+  const form = Object.assign(document.createElement("form"), { method: "post", action, target });
+  form.append(Object.assign(document.createElement("input"), { name: "wanted", value: wanted }));
+  document.body.append(frame, form);
   form.submit();
   form.remove();
+  return new Promise((_, reject) => {
+    frame.onload = () => {
+      if (frame.contentDocument?.URL === "about:blank") return;
+      frame.remove();
+      reject(new Error("One of the objects is gone, or may not be read."));
+    };
+  });
 }
 
 /** Closing the dialog stops it after the page of keys that it is at. */

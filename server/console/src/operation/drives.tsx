@@ -97,7 +97,10 @@ function DriveTile({ drive, figure }: Of) {
       <div class="joined">
         <span class="name">
           <HardDrive />
-          {drive.endpoint.replace(/^https?:\/\//, "")}
+          <span>
+            {drive.path}
+            <small>{/^https?:\/\/([^/]+)/.exec(drive.endpoint)?.[1]}</small>
+          </span>
         </span>
         {!isOnline(drive) ? (
           <Badge tone="bad">Offline</Badge>

@@ -77,16 +77,13 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
                 (ANSWERED.contains(&name) || name.starts_with("x-amz-")).then(|| name.to_owned())
             }
         });
-        // Browsers tell other images, sound and video by their bytes. None of these types can be a script or a style.
-        let (media_type, is_shown) = match self.query.get("as") {
-            Some("pdf") => ("application/pdf", true),
-            Some("svg") => ("image/svg+xml", false),
-            _ => ("application/octet-stream", false),
+        // Browsers tell other images, sound and video by their bytes. Neither type can be a script or a style.
+        let media_type = match self.query.get("as") {
+            Some("svg") => "image/svg+xml",
+            _ => "application/octet-stream",
         };
         set(&mut reply, CONTENT_TYPE, media_type);
-        if !is_shown {
-            reply::attach(&mut reply, self.query.filled("name").unwrap_or("download"));
-        }
+        reply::attach(&mut reply, self.query.filled("name").unwrap_or("download"));
         Ok(reply)
     }
 

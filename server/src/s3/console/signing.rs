@@ -6,6 +6,7 @@ use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
 
 use super::unclear;
+use crate::console::host_as_sent;
 use crate::console::session::Session;
 use crate::identity::Secret;
 use crate::s3::error::Failure;
@@ -122,12 +123,4 @@ fn names(headers: &HeaderMap) -> Vec<&str> {
 
 fn value(text: &str) -> Result<HeaderValue, Failure> {
     HeaderValue::from_bytes(text.as_bytes()).map_err(|_| unclear("session"))
-}
-
-/// Browsers write it in lower case, and leave out the usual port.
-fn host_as_sent(url: &str) -> Option<String> {
-    let uri: Uri = url.to_ascii_lowercase().parse().ok()?;
-    let usual = if uri.scheme_str()? == "https" { ":443" } else { ":80" };
-    let host = uri.authority()?.as_str();
-    Some(host.strip_suffix(usual).unwrap_or(host).to_owned())
 }
