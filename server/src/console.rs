@@ -123,3 +123,36 @@ pub(crate) fn host_as_sent(url: &str) -> Option<String> {
     let host = uri.authority()?.as_str();
     Some(host.strip_suffix(usual).unwrap_or(host).to_owned())
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// Of a node that serves S3 on 10.0.0.1:9000, with the warnings.
+    pub(crate) fn site(named: Option<&str>, drives: &[&str]) -> (Site, Vec<String>) {
+        let drives: Vec<String> = drives.iter().map(ToString::to_string).collect();
+        let topology = Topology::parse(&drives, None, "/".as_ref(), 9000).unwrap();
+        let addresses = (named.map(|text| text.parse().unwrap()), "10.0.0.1:9000".parse().unwrap());
+        let mut warnings = Vec::new();
+        let site = Site::decide(addresses, &topology, &Environment::default(), &mut warnings);
+        (site.unwrap(), warnings)
+    }
+
+    #[test]
+    fn it_never_takes_the_port_of_another_node() {
+        let (site, warnings) = site(Some("0.0.0.0:9001"), &["http://a:9000/1", "http://a:9001/2"]);
+        assert_eq!((&*site.addresses()[0].to_string(), warnings.len()), ("10.0.0.1:62000", 1));
+    }
+
+    #[test]
+    fn browsers_keep_the_name_of_the_host_where_that_leads_to_the_console() {
+        for (named, url) in
+            [("[::]:9001", "http://store:9001"), ("10.9.9.9:81", "http://10.9.9.9:81")]
+        {
+            let (site, host) = (site(Some(named), &["/data"]).0, "store:9000".parse().unwrap());
+            assert_eq!(site.url_of_console("http", &host), None);
+            site.listens_on(site.addresses()[0]);
+            assert_eq!(site.url_of_console("http", &host).as_deref(), Some(url));
+        }
+    }
+}

@@ -12,6 +12,9 @@ import { AwsClient } from "aws4fetch";
 export const ROOT = { name: "operator", secret: "a secret of root" };
 export const PATIENCE_MS = Number(process.env.PATIENCE_MS ?? 90_000);
 
+// Each node and each folder has a listener that removes it at the end.
+process.setMaxListeners(0);
+
 export async function until(what, holds) {
   for (const end = Date.now() + PATIENCE_MS; !(await holds()); await sleep(100)) {
     assert(Date.now() < end, `waited in vain until ${what}`);

@@ -74,7 +74,9 @@ function Pdf({ place, head }: Of) {
   useEffect(() => () => URL.revokeObjectURL(load.data ?? ""), [load.data]);
   return (
     <Loaded load={load}>
-      {(url) => <iframe class="preview" title={fileName(place.key)} src={url} />}
+      {(url) => (
+        <iframe class="preview" title={fileName(place.key)} src={`${url}#navpanes=0&view=FitH`} />
+      )}
     </Loaded>
   );
 }

@@ -235,6 +235,20 @@ impl World {
         pipe
     }
 
+    /// One request to the console, on a connection of its own.
+    pub(crate) fn send_to_console(&self, request: &TestRequest, body: &[u8]) -> Response {
+        let (pipe, site) = (Pipe::default(), crate::console::tests::site(None, &["/data"]).0);
+        let console = Rc::new(crate::s3::Console { site, history: Default::default() });
+        let (server, from) = (self.server.clone(), (pipe.clone(), self.peer.get()));
+        self.runtime.spawn(async move {
+            server.serve_console(&console, from, 1 << 20, std::future::pending()).await;
+        });
+        pipe.send(&request.wire(body));
+        let response = self.answer(&pipe, false);
+        pipe.close();
+        response
+    }
+
     /// A connection that comes when there are too many.
     pub(crate) fn connect_as_too_many(&self) -> Pipe {
         let pipe = Pipe::default();

@@ -97,6 +97,32 @@ fn people_of_a_directory_may_what_they_and_their_groups_may() {
     assert!(ann.is_over(&world));
 }
 
+#[test]
+fn people_of_a_directory_sign_in_at_the_console() {
+    let (world, _) = begin();
+    with_directory(&world);
+    attach(&world, ("user", "ann"), "readonly").is_done();
+    let of_page =
+        |method, path| TestRequest::new(method, path, "").with("x-console-token", &"a".repeat(64));
+    let sign_in = |name: &str, secret: &str| {
+        let shown = json!({"name": name, "secret": secret}).to_string();
+        world.send_to_console(&of_page("POST", "/api/session"), shown.as_bytes())
+    };
+    for (name, secret) in [("ann", "ben's word"), ("ann", ""), ("*", "ann's word")] {
+        assert_eq!(sign_in(name, secret).status, 403, "{name}, {secret}");
+    }
+    assert_eq!(sign_in("ben", "ben's word").status, 400, "he has no policy");
+    let ann = sign_in("ann", "ann's word");
+    let cookie = ann.header("set-cookie").split(';').next().expect("a cookie");
+    let status = |method| {
+        let request = of_page(method, "/api/relay?to=/bucket/key").with("cookie", cookie);
+        world.send_to_console(&request, b"").status
+    };
+    assert_eq!((status("GET"), status("DELETE")), (200, 403));
+    put_text(&world, ("POST", "idp-config/ldap/_"), "enable=off").is_done();
+    assert_eq!(status("GET"), 401);
+}
+
 /// Known classes: a name that is a filter, no password, and the account that looks people up.
 #[test]
 fn nobody_signs_in_by_what_is_not_theirs() {
