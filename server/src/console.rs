@@ -31,8 +31,10 @@ pub struct Site {
     clients: SocketAddr,
     /// Where browsers reach it through a proxy.
     url: Option<String>,
-    /// Of that address.
-    pub(crate) public_host: Option<String>,
+    /// The host name of that address, where it has a path: S3 may be served beside it.
+    pub(crate) shared_host: Option<String>,
+    /// Otherwise it is switched off here, and other nodes may serve it at that address.
+    pub(crate) is_served: bool,
     /// Browsers that open the port of S3 are sent here.
     pub(crate) draws_browsers: bool,
     listening: Arc<OnceLock<SocketAddr>>,
@@ -47,7 +49,7 @@ impl Site {
         warnings: &mut Vec<String>,
     ) -> Option<Self> {
         let is_set = |name| environment.get(name).is_none_or(|one| is_on(one.value) == Ok(true));
-        if !is_set("BROWSER") {
+        if !is_set("BROWSER") && environment.get("BROWSER_REDIRECT_URL").is_none() {
             return None;
         }
         let is_of_node = |port| topology.nodes.iter().any(|node| node.port == port);
@@ -67,7 +69,11 @@ impl Site {
         Some(Self {
             named,
             clients,
-            public_host: url.as_ref().and_then(|url| host_as_sent(url.value.trim())),
+            shared_host: url.as_ref().and_then(|url| {
+                let uri: Uri = url.value.trim().parse().ok()?;
+                uri.host().filter(|_| uri.path() != "/").map(str::to_owned)
+            }),
+            is_served: is_set("BROWSER"),
             url: url.map(|url| url.value.trim().trim_end_matches('/').to_owned()),
             draws_browsers: is_set("BROWSER_REDIRECT"),
             listening: Arc::default(),

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { randomBytes } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
@@ -112,6 +112,9 @@ export async function signIn(node, shown = ROOT) {
     node,
     token: newToken(),
     cookie: "",
+    readToken() {
+      return createHash("sha256").update(this.token).digest("base64url");
+    },
     with(changes) {
       return { ...this, ...changes };
     },

@@ -67,10 +67,15 @@ test("a token in the address only reads, and no answer is open to another origin
   for (const method of ["PUT", "POST", "DELETE", "OPTIONS", "GET"]) {
     const answer = await root
       .with({ token: "" })
-      .call(method, `relay?to=/files/open&token=${root.token}`, undefined, { origin: node.url });
+      .call(method, `relay?to=/files/open&token=${root.readToken()}`, undefined, {
+        origin: node.url,
+      });
     assert.equal(answer.status, method === "GET" ? 200 : 403, method);
     assert.equal(answer.headers.get("access-control-allow-origin"), null);
   }
+  const ofAdmin = `relay?to=/minio/admin/v3/info&token=${root.readToken()}`;
+  assert.equal((await root.with({ token: "" }).call("GET", ofAdmin)).status, 403);
+  assert.equal(await root.with({ token: root.readToken() }).status("PUT", "/files/open"), 403);
 });
 
 test("a key of root is held to its own policy in everything, and its session ends with it", async () => {
@@ -99,7 +104,7 @@ test("a key of root is held to its own policy in everything, and its session end
       wanted: JSON.stringify({ bucket: "files", prefix: "", names }),
     });
     return (
-      await fetch(`${node.console}/api/archive?token=${key.token}`, {
+      await fetch(`${node.console}/api/archive?token=${key.readToken()}`, {
         method: "POST",
         headers: { cookie: key.cookie },
         body,
@@ -140,6 +145,17 @@ test("a session follows its user's policies, secret and status", async () => {
   await root.admin("PUT", "set-user-status?accessKey=ann&status=disabled");
   assert.deepEqual(await Promise.all(both.map(reads)), [401, 401]);
   await assert.rejects(signIn(node, shown[0]), /403/);
+});
+
+test("revoking the tokens of a user ends its sessions", async () => {
+  await root.admin("PUT", "add-user?accessKey=ben", {
+    secretKey: "secret of ben",
+    status: "enabled",
+  });
+  const ben = await signIn(node, { name: "ben", secret: "secret of ben" });
+  assert.equal(await ben.status("GET", "/files/open"), 403);
+  await root.admin("POST", "revoke-tokens/builtin?user=ben&fullRevoke=true");
+  assert.equal(await ben.status("GET", "/files/open"), 401);
 });
 
 test("the first view is small and strict; signing out leaves nothing", async (t) => {
@@ -184,6 +200,8 @@ test("a stored page runs nothing in the console, and has no use of its cookie", 
   }
   const person = await Person.at(browser, node.console);
   await person.signIn();
+  await person.open("buckets", { bucket: "minio", prefix: "admin/v3/" });
+  await person.role("heading", "Buckets").waitFor();
   await person.open("buckets", { bucket: "files", key: "page.html" });
   await person.sees(script);
   await person.press("Share");
@@ -273,10 +291,15 @@ test("below a path of the proxy that serves S3 too, stored pages lose their orig
     person.page.evaluate(() => localStorage.length),
     /sandboxed/,
   );
+  await person.page.goto(`http://127.0.0.1:${proxy.address().port}/minio/ui/`);
+  await person.sees("set MINIO_BROWSER_REDIRECT_URL");
 });
 
 test("MINIO_BROWSER=off leaves it out", async (t) => {
-  const other = await started(t, { env: { MINIO_BROWSER: "off" } });
+  const other = await started(t, {
+    env: { MINIO_BROWSER: "off", MINIO_BROWSER_REDIRECT_URL: "https://127.0.0.1/ui" },
+  });
+  assert.match((await fetch(other.url)).headers.get("content-security-policy"), /^sandbox/);
   await assert.rejects(fetch(other.console));
   assert.equal((await fetch(other.url, AS_BROWSER)).status, 403);
 });

@@ -52,8 +52,8 @@ pub fn seal(secret: &str, plain: &[u8]) -> Vec<u8> {
     seal_as(Suite::Argon2Aes, secret, (salt, nonce), plain)
 }
 
-/// As [`seal`], by the suite that takes the least time: for tests, which seal often.
-#[cfg(test)]
+/// As [`seal`], by the suite that takes the least time: for what never leaves this process, since salt and nonce
+/// are always the same.
 pub(crate) fn seal_fast(secret: &str, plain: &[u8]) -> Vec<u8> {
     seal_as(Suite::Pbkdf2Aes, secret, ([7; SALT_BYTES], [7; NONCE_BYTES]), plain)
 }

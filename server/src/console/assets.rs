@@ -1,6 +1,7 @@
 //! The files of the console, as `cargo xtask console --write` has built and compressed them.
 
 use std::io::Read;
+use std::sync::OnceLock;
 
 use flate2::read::GzDecoder;
 use xxhash_rust::xxh3::xxh3_64;
@@ -9,6 +10,7 @@ pub(crate) struct Asset {
     name: &'static str,
     pub(crate) media_type: &'static str,
     pub(crate) gzipped: &'static [u8],
+    plain: OnceLock<Vec<u8>>,
 }
 
 macro_rules! asset {
@@ -17,6 +19,7 @@ macro_rules! asset {
             name: $name,
             media_type: $media_type,
             gzipped: include_bytes!(concat!("../../console/dist/", $name, ".gz")),
+            plain: OnceLock::new(),
         }
     };
 }
@@ -41,9 +44,13 @@ impl Asset {
         format!("W/\"{:016x}\"", xxh3_64(self.gzipped))
     }
 
-    pub(crate) fn plain(&self) -> Vec<u8> {
-        let mut plain = Vec::new();
-        GzDecoder::new(self.gzipped).read_to_end(&mut plain).expect("it was built with the server");
-        plain
+    pub(crate) fn plain(&self) -> &[u8] {
+        self.plain.get_or_init(|| {
+            let mut plain = Vec::new();
+            GzDecoder::new(self.gzipped)
+                .read_to_end(&mut plain)
+                .expect("it was built with the server");
+            plain
+        })
     }
 }

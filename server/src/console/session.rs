@@ -21,14 +21,22 @@ pub(crate) const LASTS_SECONDS: u64 = 12 * 3600;
 const PIECE_BYTES: usize = 3800;
 const PIECES: usize = 2;
 
-/// The half that the page keeps: 256 bits in hexadecimal.
+/// The half that the page keeps: 256 bits in hexadecimal. This is its hash, which stands for it in addresses.
 #[derive(Clone)]
 pub(crate) struct PageToken(String);
 
 impl PageToken {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let is_one = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        is_one.then(|| Self(text.to_owned()))
+        is_one.then(|| Self(BASE64.encode(Sha256::digest(text))))
+    }
+
+    pub(crate) fn of_hash(text: &str) -> Option<Self> {
+        BASE64.decode(text).is_ok_and(|hash| hash.len() == 32).then(|| Self(text.to_owned()))
+    }
+
+    pub(crate) fn hash(&self) -> &str {
+        &self.0
     }
 
     /// What something is sealed for that this page alone may bring back.

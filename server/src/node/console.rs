@@ -22,7 +22,10 @@ pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
     door: &Door<F>,
     (gathering, overview): (Gathering, Overview),
 ) {
-    let console = Rc::new(Console { site: site.clone(), history: Default::default() });
+    if !site.is_served {
+        return;
+    }
+    let console = Rc::new(Console::new(site.clone()));
     if let Err((address, error)) = listen(runtime, &console, door) {
         tracing::warn!(
             "there is no console until {address} can be listened on: {error}; free it, or name \

@@ -14,6 +14,7 @@ use std::cell::RefCell;
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -54,6 +55,28 @@ pub(super) const APART: &str =
 pub(crate) struct Console {
     pub(crate) site: Site,
     pub(crate) history: RefCell<History>,
+    sealings: Permits,
+    archives: Permits,
+}
+
+impl Console {
+    pub(crate) fn new(site: Site) -> Self {
+        let (history, sealings, archives) = Default::default();
+        Self { site, history, sealings, archives }
+    }
+}
+
+/// Bounds work that begins before any right is asked for. A permit counts until it is dropped.
+#[derive(Default)]
+struct Permits(Arc<()>);
+
+impl Permits {
+    const AT_ONCE: usize = 8;
+
+    fn take(&self) -> Result<Arc<()>, Failure> {
+        let permit = (Arc::strong_count(&self.0) <= Self::AT_ONCE).then(|| Arc::clone(&self.0));
+        permit.ok_or_else(|| Failure::new(Code::SlowDown, "The console is busy; try again later."))
+    }
 }
 
 /// One request to the console, without its body.
@@ -101,8 +124,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 
     /// Whether a request to S3 came by a proxy that serves the console at the same origin, below some path.
     pub(super) fn is_at_origin_of_console(&self, headers: &HeaderMap) -> bool {
-        let own = self.inner.console.as_ref().and_then(|site| site.public_host.as_deref());
-        own.is_some_and(|own| text(headers, HOST.as_str()) == Some(own))
+        let own = self.inner.console.as_ref().and_then(|site| site.shared_host.as_deref());
+        // Proxies add ports, and leave them out.
+        own.is_some_and(|own| host(headers).is_none_or(|one| one.host().eq_ignore_ascii_case(own)))
     }
 
     /// On the port of S3: for a person who opens `/`, or comes back from a sign-in that the console began.
@@ -182,11 +206,15 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
     }
 
     /// It stands in a header, which no other origin can have sent. Where a browser fetches by itself (images, downloads)
-    /// it stands in the address, and is good for reading only.
+    /// its hash stands in the address, and is good for reading from buckets only.
     fn page_token(&self, asked: (&str, &str)) -> Result<PageToken, Failure> {
-        let only_reads = matches!(asked, ("GET", "relay") | ("POST", "archive"));
-        let in_address = self.query.get("token").filter(|_| only_reads);
-        let token = self.header("x-console-token").or(in_address).and_then(PageToken::parse);
+        let only_reads = match asked {
+            ("GET", "relay") => self.query.get("to").is_some_and(|to| !to.starts_with("/minio/")),
+            other => other == ("POST", "archive"),
+        };
+        let in_address =
+            self.query.get("token").filter(|_| only_reads).and_then(PageToken::of_hash);
+        let token = self.header("x-console-token").and_then(PageToken::parse).or(in_address);
         // Browsers say so over HTTPS and on loopback.
         let is_own = matches!(self.header("sec-fetch-site"), None | Some("same-origin" | "none"));
         token.filter(|_| is_own).ok_or_else(|| {

@@ -15,17 +15,30 @@ export const Brand = () => (
   </span>
 );
 
-export function SignIn({ providers = [], error }: Standing) {
+export function SignIn({ providers = [], url, error }: Standing) {
   const form = useSubmit(async (values) => {
     await forget();
     await signIn({ name: values.text("name").trim(), secret: values.text("secret") });
   });
   const leave = (name: string) =>
-    signInAt(name).catch((error) => standing.set({ providers, error }));
+    signInAt(name).catch((error) => standing.set({ providers, url, error }));
   useLayoutEffect(() => {
     document.title = "Sign in · Basalt";
-    document.querySelector("input")!.focus();
+    document.querySelector("input")?.focus();
   }, []);
+  // Below a path, S3 may share the origin; the server keeps stored pages out only where it knows that.
+  const here = new URL(".", location.href);
+  if (here.pathname !== "/" && (!url || new URL(`${url}/`).href !== here.href)) {
+    const unknown = new Error(
+      `To sign in here, set MINIO_BROWSER_REDIRECT_URL=${here} on every node.`,
+    );
+    return (
+      <main class="sign-in">
+        <Brand />
+        <Problem error={error ?? unknown} />
+      </main>
+    );
+  }
   return (
     <main class="sign-in">
       <Brand />

@@ -3,7 +3,8 @@
 import { fileName } from "../format";
 import { type Query, queryText } from "../state";
 import { crc32 } from "./checksum";
-import { type Sent, address, call, json, pageToken, relay, unless } from "./http";
+import { type Sent, address, call, json, relay, unless } from "./http";
+import { readToken } from "./session";
 import * as xml from "./xml";
 
 /** A bucket, an object in it, or a version of that. */
@@ -17,7 +18,12 @@ export interface ObjectPlace extends Place {
 }
 export type Pairs = [string, string][];
 
+/** Below `minio` is the admin API, where no link may lead an upload. */
+export const isBucketName = (name: string) =>
+  /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/.test(name) && name !== "minio";
+
 export function target({ bucket, key, versionId }: Place, query: Query = {}): string {
+  if (!isBucketName(bucket)) throw new Error("No bucket can have this name.");
   // Browsers would resolve dot segments in a link.
   const segments = key === undefined ? [] : /(^|\/)\.\.?(\/|$)/.test(key) ? [key] : key.split("/");
   return `/${[bucket, ...segments].map(encodeURIComponent).join("/")}${queryText({ versionId, ...query })}`;
@@ -206,7 +212,7 @@ export async function setTags(place: Place, tags: Pairs) {
 
 /** For what the browser fetches by itself. It is good in this browser alone. */
 export const source = (place: ObjectPlace, as?: "svg") =>
-  address("relay", { to: target(place), as, name: fileName(place.key), token: pageToken() });
+  address("relay", { to: target(place), as, name: fileName(place.key), token: readToken() });
 
 export const link = (place: ObjectPlace, seconds: number) =>
   json<{ url: string; endsMs: number }>(call("POST", "link", { to: target(place), seconds }));

@@ -5,6 +5,8 @@ import { call, drawPageToken, json } from "./http";
 
 export interface Session {
   name: string;
+  /** Stands for the token in addresses. */
+  readToken: string;
   ownsSecret: boolean;
   actions: string[];
   endpoint: string;
@@ -14,6 +16,8 @@ export interface Session {
 export interface Standing {
   session?: Session;
   providers?: { name: string; title: string }[];
+  /** Where the operator says that the console is. */
+  url?: string | null;
   /** Why nobody is signed in. */
   error?: Error;
 }
@@ -21,6 +25,8 @@ export interface Standing {
 export const standing = new Shared<Standing | undefined>(undefined);
 export const may = (action: string) =>
   standing.value?.session?.actions.includes(`admin:${action}`) ?? false;
+
+export const readToken = () => standing.value?.session?.readToken;
 
 async function look(error?: Error) {
   const told = await json<Standing>(call("GET", "session")).catch((error) => ({ error }));

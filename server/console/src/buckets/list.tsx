@@ -2,6 +2,7 @@
 
 import { Database, Plus, Settings } from "lucide-preact";
 import * as buckets from "../api/buckets";
+import { isBucketName } from "../api/s3";
 import { bytes, count, moment, number, sum } from "../format";
 import { Browser } from "../objects/browser";
 import { go, href, route, useLoad } from "../state";
@@ -14,7 +15,7 @@ import { BucketSettings } from "./settings";
 export function Buckets() {
   const { query } = route.use();
   const [bucket, prefix] = [query.get("bucket"), query.get("prefix") ?? ""];
-  if (!bucket) return <All />;
+  if (!bucket || !isBucketName(bucket)) return <All />;
   if (query.has("settings")) return <BucketSettings key={bucket} bucket={bucket} />;
   return <Browser key={`${bucket}/${prefix}`} bucket={bucket} prefix={prefix} />;
 }

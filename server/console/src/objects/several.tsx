@@ -1,8 +1,9 @@
 // What is done to several objects and folders at once.
 
 import { useEffect, useState } from "preact/hooks";
-import { address, pageToken } from "../api/http";
+import { address } from "../api/http";
 import * as s3 from "../api/s3";
+import { readToken } from "../api/session";
 import { count, fileName } from "../format";
 import { FormDialog, say } from "../ui/dialog";
 import type { Where } from "./files";
@@ -27,7 +28,7 @@ export async function download({ bucket, prefix }: Where, entries: s3.Entry[]) {
   if (String(new URLSearchParams({ wanted })).length > ARCHIVE_FORM_BYTES_MAX) throw tooMany;
   const name =
     fileName((entries.length === 1 ? entries[0].key : prefix).replace(/\/$/, "")) || bucket;
-  const action = address("archive", { name: `${name}.zip`, token: pageToken() });
+  const action = address("archive", { name: `${name}.zip`, token: readToken() });
   await post(action, wanted);
 }
 
@@ -44,7 +45,7 @@ function post(action: string, wanted: string): Promise<never> {
     frame.onload = () => {
       if (frame.contentDocument?.URL === "about:blank") return;
       frame.remove();
-      reject(new Error("One of the objects is gone, or may not be read."));
+      reject(new Error("One of the objects is gone or may not be read, or the node is busy."));
     };
   });
 }

@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::io::{self, Write};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -48,6 +49,7 @@ struct Archive<M: Mailbox, R: Runtime> {
     /// `None` once it is finished.
     zip: Option<ZipWriter<StreamWriter<Unsent>>>,
     unsent: Unsent,
+    _permit: Arc<()>,
 }
 
 /// What was written of the archive and is still to be sent.
@@ -70,6 +72,7 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         visitor: Visitor,
         body: &mut Incoming,
     ) -> Result<Reply, Failure> {
+        let permit = self.console.archives.take()?;
         let form = self.read(body, FORM_BYTES_MAX).await?;
         let wanted = Wanted::of(&form).ok_or_else(|| unclear("list of keys"))?;
         let name = self.query.filled("name").unwrap_or("objects.zip").to_owned();
@@ -82,6 +85,7 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
             object: None,
             zip: Some(ZipWriter::new_stream(unsent.clone())),
             unsent,
+            _permit: permit,
         };
         let pieces = stream::try_unfold(archive, async |mut archive| {
             Ok(archive.next().await?.map(|bytes| (bytes, archive)))

@@ -113,7 +113,11 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
 
     async fn seal(&self, visitor: &Visitor, plain: Bytes) -> Result<Vec<u8>, Failure> {
         let secret = visitor.secret.clone();
-        let work = move || sealed::seal(secret.reveal(), &plain);
+        let permit = self.console.sealings.take()?;
+        let work = move || {
+            let _held = permit;
+            sealed::seal_fast(secret.reveal(), &plain)
+        };
         self.server.inner.runtime.aside(work).await.map_err(fault)
     }
 

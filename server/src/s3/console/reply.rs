@@ -124,7 +124,7 @@ fn whole(status: StatusCode, media_type: &str, bytes: impl Into<Bytes>) -> Reply
     reply
 }
 
-pub(super) fn asset(asset: &Asset, asked: &HeaderMap) -> Reply {
+pub(super) fn asset(asset: &'static Asset, asked: &HeaderMap) -> Reply {
     let etag = asset.etag();
     let mut reply = if text(asked, "if-none-match") == Some(&etag) {
         whole(StatusCode::NOT_MODIFIED, asset.media_type, "")

@@ -17,7 +17,7 @@ use super::reply::{self, Reply};
 use super::signing::Visitor;
 use super::{Visit, unclear};
 use crate::console::session::{Claimed, LASTS_SECONDS, PageToken, Session};
-use crate::identity::{Secret, Temporary};
+use crate::identity::{Secret, Temporary, User};
 use crate::policy::{Action, Scope};
 use crate::s3::auth::Head;
 use crate::s3::error::{Code, Failure};
@@ -57,21 +57,38 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         let cookies: Vec<_> = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
         let Some(claimed) = Claimed::among(&cookies.join(";"), page) else { return Ok(None) };
         let found = self.server.secret_of(claimed.names()).await?;
-        Ok(found.and_then(|(secret, expires_ms)| {
+        let visitor = found.and_then(|(secret, expires_ms)| {
             let session = claimed.verify(page, &secret, self.arrival.now_ms)?;
             Some(Visitor { session, secret, expires_ms })
-        }))
+        });
+        match visitor {
+            Some(visitor) if !self.is_revoked(&visitor.session).await? => Ok(Some(visitor)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether the tokens of its user were revoked since it began, or the user was made anew.
+    async fn is_revoked(&self, session: &Session) -> Result<bool, Failure> {
+        let inner = &self.server.inner;
+        if session.session_token.is_some() || inner.gate.is_reserved(&session.access_key) {
+            return Ok(false);
+        }
+        let began_ms = session.ends_ms.saturating_sub(LASTS_SECONDS * 1000);
+        let user = inner.identities.read::<User>(&session.access_key).await?;
+        Ok(user.is_some_and(|user| began_ms <= user.revoked_ms))
     }
 
     /// Who is signed in, or else by what one can.
     pub(super) async fn tell_session(&self, page: &PageToken) -> Result<Reply, Failure> {
         // Where it cannot be looked up, root at least can sign in.
         let Ok(Some(visitor)) = self.visitor(page).await else {
-            return Ok(reply::json(&json!({ "providers": self.providers().await })));
+            let (providers, url) = (self.providers().await, self.console.site.public_url());
+            return Ok(reply::json(&json!({ "providers": providers, "url": url })));
         };
         let Standing { name, owns_secret, actions } = self.standing(&visitor).await?;
         let session = json!({
             "name": name,
+            "readToken": page.hash(),
             "ownsSecret": owns_secret,
             "actions": actions.iter().map(Action::to_string).collect::<Vec<_>>(),
             "endpoint": self.url_of_s3()?,
@@ -110,12 +127,21 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
     }
 
     pub(super) async fn sign_in(
-        &self,
+        self,
         page: &PageToken,
         body: &mut Incoming,
     ) -> Result<Reply, Failure> {
         let shown = self.read(body, SHOWN_BYTES_MAX).await?;
-        let outcome = match serde_json::from_slice(&shown).map_err(|_| unclear("body"))? {
+        let shown = serde_json::from_slice(&shown).map_err(|_| unclear("body"))?;
+        let (runtime, page) = (self.server.inner.runtime.clone(), page.clone());
+        let (telling, told) = futures_channel::oneshot::channel();
+        // Who hangs up is accounted for all the same, and shortens no wait that follows a wrong password.
+        runtime.spawn(async move { drop(telling.send(self.judge(&page, shown).await)) });
+        told.await.map_err(|_| Failure::new(Code::InternalError, "The sign-in was broken off."))?
+    }
+
+    async fn judge(&self, page: &PageToken, shown: Shown) -> Result<Reply, Failure> {
+        let outcome = match shown {
             Shown::Secret { name, secret } => self.by_secret(&name, Secret::new(secret)).await,
             Shown::Code { attempt, query } => {
                 let (sealed, query) =

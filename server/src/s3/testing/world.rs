@@ -238,7 +238,7 @@ impl World {
     /// One request to the console, on a connection of its own.
     pub(crate) fn send_to_console(&self, request: &TestRequest, body: &[u8]) -> Response {
         let (pipe, site) = (Pipe::default(), crate::console::tests::site(None, &["/data"]).0);
-        let console = Rc::new(crate::s3::Console { site, history: Default::default() });
+        let console = Rc::new(crate::s3::Console::new(site));
         let (server, from) = (self.server.clone(), (pipe.clone(), self.peer.get()));
         self.runtime.spawn(async move {
             server.serve_console(&console, from, 1 << 20, std::future::pending()).await;
