@@ -102,6 +102,7 @@ impl World {
     ) -> Self {
         let TestStore { simulation, runtime, mailbox, store } = store;
         let mut settings = Settings {
+            console: None,
             credentials: Credentials::new(ACCESS, SECRET),
             basis: Arc::new(Basis::new(vec![usize::from(DRIVES)], Environment::of(&[]))),
             wrapping: WrappingKeys::new([7; 32], Vec::new()),
@@ -233,6 +234,20 @@ impl World {
             server.serve_connection(stream, peer, 1 << 20, std::future::pending()).await;
         });
         pipe
+    }
+
+    /// One request to the console, on a connection of its own.
+    pub(crate) fn send_to_console(&self, request: &TestRequest, body: &[u8]) -> Response {
+        let (pipe, site) = (Pipe::default(), crate::console::tests::site(None, &["/data"]).0);
+        let console = Rc::new(crate::s3::Console::new(site));
+        let (server, from) = (self.server.clone(), (pipe.clone(), self.peer.get()));
+        self.runtime.spawn(async move {
+            server.serve_console(&console, from, 1 << 20, std::future::pending()).await;
+        });
+        pipe.send(&request.wire(body));
+        let response = self.answer(&pipe, false);
+        pipe.close();
+        response
     }
 
     /// A connection that comes when there are too many.
