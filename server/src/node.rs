@@ -2,8 +2,7 @@
 //!
 //! Start: examine every drive's place, form what is new (everything at the first start, later a pool that
 //! was added), start the cores, open the drives on their owners, listen. Stop: take no more connections,
-//! let requests finish, close the drives. The owner core of a drive is fixed from start to stop; all drives
-//! of a set share one.
+//! let requests finish, close the drives. `owners` says which core has which drive.
 
 mod alone;
 pub mod bay;
@@ -19,6 +18,7 @@ pub(crate) mod frost;
 mod gather;
 pub mod growth;
 pub mod host;
+mod hosts;
 mod lines;
 mod memory;
 mod metrics;
@@ -27,6 +27,7 @@ pub(crate) mod nodes;
 mod notice;
 pub mod orphans;
 pub(crate) mod overview;
+mod owners;
 mod peering;
 pub(crate) mod places;
 mod process;
@@ -35,7 +36,9 @@ pub mod purge;
 mod redundancy;
 mod reporter;
 mod secure;
+mod services;
 pub mod silence;
+mod stopping;
 mod stream;
 pub mod systemd;
 #[cfg(test)]
@@ -46,7 +49,6 @@ pub mod vacancy;
 mod witness;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -54,42 +56,36 @@ use std::sync::{Arc, Barrier, Mutex, mpsc};
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::request::Reply;
 use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
 use basalt_engine::runtime::signals::Signals;
 use basalt_engine::runtime::spread::{Guest, Spread};
 use basalt_engine::runtime::{CoreId, GlommioRuntime, Options, start};
 use basalt_engine::seam::Spawn;
-use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_net::cores::{CoreMailbox, Envelope, Forward, Owner, Owners, Serve, Served};
+use basalt_net::cores::{CoreMailbox, Envelope, Owners};
 use basalt_net::link::frames_sent;
 use basalt_net::node::NodeIndex;
-use basalt_net::peers::Peers;
 use basalt_net::reach::Reach;
 use basalt_net::wire::handshake::Lane;
-use futures_util::FutureExt;
 use futures_util::future::{Either, join_all, select};
 
-use crate::admin::Admin;
 use crate::cluster::Cluster;
 use crate::object::{ClassParity, Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
 use crate::s3;
 use crate::settings::Adjustable;
 use crate::tls::{Authorities, Certificates};
-use crate::webhook::Part;
-use bay::LocalBay;
-use door::{Door, ForPeers};
+use door::Door;
 use drives::Drive;
 pub use ending::{Ended, Ending};
-use formation::{Plan, Step};
+use formation::Plan;
 use frost::Frost;
 use gather::{Gathering, Known, Question, Word};
-use host::{Host, Sizes};
+use hosts::{Adjusted, host, keep_up, open_hosts, own_hosts, serve};
 use metrics::Pages;
 use nodes::Nodes;
 use overview::{Look, Overview};
-use peering::{NodeDial, Serving};
 use places::Places;
+use services::{CoreServer, NodePeers, for_peers, forward, peers, serve_s3};
+use stopping::{Stop, Stopping};
 use witness::Witness;
 
 /// Messages that may wait for one core.
@@ -174,7 +170,7 @@ pub fn run(
     let ending = Ending::default();
     let cores = config.cores;
     let (outbox, inlets) = outbox::<Envelope>(cores, QUEUE_MESSAGES);
-    let (stops, stop_inlets) = outbox_of_stops(cores);
+    let (stops, stop_inlets) = stopping::queues(cores);
     let (words, word_inlets) = gather::queues(cores);
     let (looks, look_inlets) = overview::queues(cores);
     let (clients, client_inlets) = Spread::new(cores);
@@ -185,7 +181,7 @@ pub fn run(
         Some(Inlets { envelopes, stop, words, looks, clients, peers })
     });
     let shared = Arc::new(Shared {
-        owners: owners(&config, cores),
+        owners: owners::of(&config.sets, cores),
         outbox,
         stops,
         words,
@@ -239,13 +235,6 @@ struct Inlets {
     peers: Inlet<Guest>,
 }
 
-/// Sent to every core when the node stops.
-struct Stop;
-
-fn outbox_of_stops(cores: u16) -> (Outbox<Stop>, Vec<Inlet<Stop>>) {
-    outbox(cores, 1)
-}
-
 /// Listening sockets are shared among the cores, so a second server on the address would not be
 /// noticed by binding them. After a process was killed, the kernel still listens for as long as
 /// accepts of its rings are in flight; so an address in use is looked at for a while.
@@ -263,16 +252,6 @@ fn check_address(address: SocketAddr) -> Result<(), StartFailure> {
             }
         }
     }
-}
-
-/// All drives that a set has here on one core; the sets in turn.
-fn owners(config: &NodeConfig, cores: u16) -> Owners {
-    let owner = |set: usize, seat: &Seat| match seat {
-        Seat::Here(_) => Owner::Core(CoreId((set % usize::from(cores)) as u16)),
-        Seat::There(node) => Owner::Node(*node),
-    };
-    let sets = config.sets.iter().enumerate();
-    sets.map(|(set, seats)| seats.iter().map(|seat| owner(set, seat)).collect()).collect()
 }
 
 /// Examines the drives and forms what is new, on a core of its own; with the other nodes, where there are
@@ -303,27 +282,6 @@ fn form(config: &NodeConfig, signals: &Arc<Signals>) -> Result<Option<Plan>, Sta
     running.join()?;
     formed.expect("a core that ended well has answered")
 }
-
-type LocalHost = Rc<Host<LocalBay, GlommioRuntime>>;
-
-/// The host of a seat, if it is this node's.
-fn host(
-    runtime: &GlommioRuntime,
-    config: &NodeConfig,
-    plan: &Plan,
-    set: usize,
-    position: usize,
-) -> Option<LocalHost> {
-    let bay = LocalBay::new(runtime.clone(), config.sets[set][position].here()?.clone());
-    let set = SetIndex(u16::try_from(set).expect("fewer than 2^16 sets"));
-    let position = DriveIndex(u8::try_from(position).expect("at most sixteen drives"));
-    let (deployment, sets) = (plan.deployment, plan.set_count());
-    let sizes = Sizes { memory_bytes: config.index_bytes, ..Sizes::default() };
-    Some(Host::new(bay, runtime.clone(), deployment, sets, set, position, sizes))
-}
-
-/// The hosts of the drives that one core owns.
-type Hosts = Rc<BTreeMap<(SetIndex, DriveIndex), LocalHost>>;
 
 async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let core = runtime.core();
@@ -363,10 +321,8 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     if let Some(peers) = &peers {
         peers.connect_all(&[Lane::Steps, Lane::Payload]);
     }
-    let (stopping, stopped) = futures_channel::oneshot::channel::<()>();
-    let stopped = stopped.map(|_| ()).shared();
-    let stopping = RefCell::new(Some(stopping));
-    inlets.stop.attach(&runtime, move |Stop| drop(stopping.borrow_mut().take()));
+    let stopping = Stopping::new(&runtime, shared.stops.clone(), inlets.stop, shared.config.cores);
+    let stopped = stopping.begun();
     let listeners = [shared.clients.clone(), shared.peers.clone()];
     let pages =
         Pages::new(places.clone(), gathering.clone(), listeners, shared.config.memory_bytes);
@@ -427,138 +383,8 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
         door.drain().await;
     }
     last.settle_audits().await;
+    stopping.await_others().await;
     join_all(hosts.values().map(|host| host.close())).await;
-}
-
-fn own_hosts(runtime: &GlommioRuntime, shared: &Shared) -> Hosts {
-    let mut hosts = BTreeMap::new();
-    for (set, owners) in shared.owners.iter().enumerate() {
-        for (position, owner) in owners.iter().enumerate() {
-            if *owner != Owner::Core(runtime.core()) {
-                continue;
-            }
-            if let Some(host) = host(runtime, &shared.config, &shared.plan, set, position) {
-                hosts.insert((SetIndex(set as u16), DriveIndex(position as u8)), host);
-            }
-        }
-    }
-    Rc::new(hosts)
-}
-
-fn serve(hosts: Hosts) -> Serve {
-    Rc::new(move |set, drive, request| match hosts.get(&(set, drive)) {
-        Some(host) => host.clone().serve(request),
-        None => {
-            let error = Error::Unavailable { reason: "no core of this node owns the drive" };
-            Served::Now(Reply::Failed(error))
-        }
-    })
-}
-
-async fn open_hosts(hosts: &Hosts, plan: &Plan) {
-    let opening = hosts.iter().map(|((set, position), host)| async move {
-        match &plan.steps[usize::from(set.0)][usize::from(position.0)] {
-            Step::Open(_) | Step::Found(_) => {
-                if let Err(error) = host.open().await {
-                    host.note_down(error.to_string());
-                }
-            }
-            Step::Refuse(reason) => host.note_down(reason.clone()),
-            // The watch finds out what stands there.
-            Step::Join | Step::Leave => {}
-        }
-    });
-    join_all(opening).await;
-}
-
-/// What holds on one core of what can be changed.
-type Adjusted = Rc<RefCell<Adjustable>>;
-
-/// Starts what runs in the background for the drives of this core.
-fn keep_up(
-    runtime: &GlommioRuntime,
-    hosts: &Hosts,
-    store: &Store<CoreMailbox, GlommioRuntime>,
-    shared: &Shared,
-    peers: Option<&NodePeers>,
-    adjusted: &Adjusted,
-) {
-    let config = &shared.config;
-    let here = config.cluster.as_ref().map_or(NodeIndex(0), |cluster| cluster.this);
-    let nodes = forming::nodes(config, here);
-    let mut sets: Vec<SetIndex> = hosts.keys().map(|(set, _)| *set).collect();
-    sets.dedup();
-    for set in sets {
-        let seats = upkeep::Seats::new(nodes[usize::from(set.0)].clone(), here);
-        let (peers, reach) = (peers.cloned(), shared.reach.clone());
-        let all_speak = move |version| peers.as_ref().is_none_or(|peers| peers.all_speak(version));
-        runtime.spawn(upgrade::finish(store.clone(), set, seats.clone(), reach, all_speak));
-        runtime.spawn(upkeep::settle_forever(store.clone(), set, seats.clone()));
-        runtime.spawn(purge::purge_forever(store.clone(), set, seats.clone(), purge::PAUSE));
-        runtime.spawn(orphans::sweep_forever(store.clone(), set, seats.clone()));
-        runtime.spawn(upkeep::release_relocated_forever(store.clone(), set, seats.clone()));
-        let interval = upkeep::COMPARE_INTERVAL;
-        runtime.spawn(upkeep::even_out_forever(store.clone(), set, seats.clone(), interval));
-        runtime.spawn(growth::grow_forever(store.clone(), set, seats.clone()));
-        let adjusted = Rc::clone(adjusted);
-        let rest = move || adjusted.borrow().upload_rest;
-        runtime.spawn(upkeep::sweep_uploads_forever(store.clone(), set, seats, rest));
-    }
-    let silences = Rc::default();
-    for host in hosts.values() {
-        let silences = Rc::clone(&silences);
-        runtime.spawn(host.clone().watch(store.clone(), vacancy::MOUNTS_COME_LATE, silences));
-        let adjusted = Rc::clone(adjusted);
-        let pace = move || adjusted.borrow().scrub;
-        runtime.spawn(host.clone().scrub_forever(store.clone(), pace));
-    }
-}
-
-type NodePeers = Peers<GlommioRuntime, NodeDial>;
-
-/// This core's way to the other nodes.
-fn peers(runtime: &GlommioRuntime, shared: &Shared, cluster: &Cluster) -> NodePeers {
-    let dial = NodeDial::new(Rc::new(cluster.clone()), shared.config.certificates.clone());
-    let identity = peering::identity(cluster, Some(shared.plan.deployment));
-    let tells = runtime.core() == CoreId(0);
-    Peers::new(runtime.clone(), dial, identity, shared.reach.clone(), tells)
-}
-
-fn forward(peers: Option<NodePeers>) -> Forward {
-    match peers {
-        Some(peers) => Rc::new(move |node, set, requests, answers| {
-            peers.ask(node, set, requests, answers);
-        }),
-        None => Rc::new(|_, _, _, _| unreachable!("all drives are here")),
-    }
-}
-
-/// What this core does for the other nodes.
-fn for_peers(
-    runtime: &GlommioRuntime,
-    shared: &Shared,
-    mailbox: &CoreMailbox,
-    nodes: &Nodes,
-    (witness, frost): (&Witness, &Frost),
-) -> Option<ForPeers> {
-    let cluster = shared.config.cluster.as_ref()?;
-    let deployment = shared.plan.deployment;
-    Some(ForPeers {
-        identity: peering::identity(cluster, Some(deployment)),
-        reach: shared.reach.clone(),
-        credit_bytes: peering::credit_bytes(cluster, shared.config.arena_bytes),
-        serving: Rc::new(Serving {
-            runtime: runtime.clone(),
-            mailbox: mailbox.clone(),
-            deployment,
-            sets: shared.plan.set_count(),
-            seats: Rc::new(forming::own_seats(&shared.config)),
-            nodes: nodes.clone(),
-            ending: shared.ending.clone(),
-            witness: witness.clone(),
-            frost: frost.clone(),
-        }),
-    })
 }
 
 fn open_door<F: Future<Output = ()> + Clone + 'static>(
@@ -575,69 +401,9 @@ fn open_door<F: Future<Output = ()> + Clone + 'static>(
     Ok(())
 }
 
-type CoreServer = s3::Server<CoreMailbox, GlommioRuntime>;
-
-fn serve_s3(
-    runtime: &GlommioRuntime,
-    shared: &Shared,
-    store: Store<CoreMailbox, GlommioRuntime>,
-    (overview, witness, frost): (Overview, Witness, Frost),
-    pages: Pages,
-) -> CoreServer {
-    let config = &shared.config;
-    let admin = Admin::new(
-        store.clone(),
-        overview.clone(),
-        shared.plan.deployment,
-        config.settings.region.clone(),
-        shared.ending.clone(),
-        frost,
-    );
-    let admin = move |question| admin.clone().answer(question).boxed_local();
-    let (are_public, seen, counting) = (config.public_metrics, overview.clone(), store.clone());
-    let page = Box::new(move |page| {
-        let (pages, seen, store) = (pages.clone(), seen.clone(), counting.clone());
-        let told = async move {
-            let used = match page {
-                // While too few drives answer, these figures are left out, not told to be zero.
-                s3::MetricsPage::Cluster | s3::MetricsPage::Bucket => {
-                    store.used_buckets().await.ok()
-                }
-                s3::MetricsPage::Node | s3::MetricsPage::Resource => None,
-            };
-            pages.page(page, seen, used.as_deref()).await
-        };
-        told.boxed_local()
-    });
-    let metrics = s3::Metrics { are_public, page };
-    let (places, nodes) = (overview.places.clone(), overview.nodes.clone());
-    let look = move |topic, seen| witness.clone().ask_all(nodes.clone(), topic, seen).boxed_local();
-    let node = s3::Node {
-        part: Part {
-            node: places.endpoint(places.this).to_owned(),
-            core: runtime.core().0,
-            cores: config.cores,
-        },
-        health: Box::new(move |question| overview.health(question)),
-        metrics,
-        admin: Box::new(admin),
-        look: Rc::new(look),
-        errands: errands::runner(runtime, config.authorities.clone()),
-        lines: lines::dialer(config.authorities.clone()),
-    };
-    let server = s3::Server::new(store, runtime.clone(), config.settings.clone(), node);
-    if runtime.core() == CoreId(0) {
-        runtime.spawn(server.identities().clone().renew_keys_at_start());
-    }
-    server
-}
-
 /// Waits for SIGTERM or SIGINT and tells every core.
 async fn await_signal(runtime: &GlommioRuntime, shared: &Shared) {
     shared.signals.arrived(runtime).await;
     tracing::info!("stopping: requests under way are finished first");
-    for core in 0..shared.config.cores {
-        // A second Stop finds the queue full, or nobody: the first one counts.
-        let _ = shared.stops.post(CoreId(core), Stop);
-    }
+    stopping::tell_all(&shared.stops, shared.config.cores, Stop::Begun);
 }

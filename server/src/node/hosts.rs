@@ -1,0 +1,128 @@
+//! The drives that one core owns: opened side by side, served, and kept up in the background.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use basalt_engine::Error;
+use basalt_engine::request::Reply;
+use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::seam::Spawn;
+use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_net::cores::{CoreMailbox, Owner, Serve, Served};
+use basalt_net::node::NodeIndex;
+use futures_util::future::join_all;
+
+use super::bay::LocalBay;
+use super::formation::{Plan, Step};
+use super::host::{Host, Sizes};
+use super::{
+    NodeConfig, NodePeers, Shared, forming, growth, orphans, purge, upgrade, upkeep, vacancy,
+};
+use crate::object::Store;
+use crate::settings::Adjustable;
+
+pub(super) type LocalHost = Rc<Host<LocalBay, GlommioRuntime>>;
+
+/// The host of a seat, if it is this node's.
+pub(super) fn host(
+    runtime: &GlommioRuntime,
+    config: &NodeConfig,
+    plan: &Plan,
+    set: usize,
+    position: usize,
+) -> Option<LocalHost> {
+    let bay = LocalBay::new(runtime.clone(), config.sets[set][position].here()?.clone());
+    let set = SetIndex(u16::try_from(set).expect("fewer than 2^16 sets"));
+    let position = DriveIndex(u8::try_from(position).expect("at most sixteen drives"));
+    let (deployment, sets) = (plan.deployment, plan.set_count());
+    let sizes = Sizes { memory_bytes: config.index_bytes, ..Sizes::default() };
+    Some(Host::new(bay, runtime.clone(), deployment, sets, set, position, sizes))
+}
+
+/// The hosts of the drives that one core owns.
+pub(super) type Hosts = Rc<BTreeMap<(SetIndex, DriveIndex), LocalHost>>;
+
+pub(super) fn own_hosts(runtime: &GlommioRuntime, shared: &Shared) -> Hosts {
+    let mut hosts = BTreeMap::new();
+    for (set, owners) in shared.owners.iter().enumerate() {
+        for (position, owner) in owners.iter().enumerate() {
+            if *owner != Owner::Core(runtime.core()) {
+                continue;
+            }
+            if let Some(host) = host(runtime, &shared.config, &shared.plan, set, position) {
+                hosts.insert((SetIndex(set as u16), DriveIndex(position as u8)), host);
+            }
+        }
+    }
+    Rc::new(hosts)
+}
+
+pub(super) fn serve(hosts: Hosts) -> Serve {
+    Rc::new(move |set, drive, request| match hosts.get(&(set, drive)) {
+        Some(host) => host.clone().serve(request),
+        None => {
+            let error = Error::Unavailable { reason: "no core of this node owns the drive" };
+            Served::Now(Reply::Failed(error))
+        }
+    })
+}
+
+pub(super) async fn open_hosts(hosts: &Hosts, plan: &Plan) {
+    let opening = hosts.iter().map(|((set, position), host)| async move {
+        match &plan.steps[usize::from(set.0)][usize::from(position.0)] {
+            Step::Open(_) | Step::Found(_) => {
+                if let Err(error) = host.open().await {
+                    host.note_down(error.to_string());
+                }
+            }
+            Step::Refuse(reason) => host.note_down(reason.clone()),
+            // The watch finds out what stands there.
+            Step::Join | Step::Leave => {}
+        }
+    });
+    join_all(opening).await;
+}
+
+/// What holds on one core of what can be changed.
+pub(super) type Adjusted = Rc<RefCell<Adjustable>>;
+
+/// Starts what runs in the background for the drives of this core.
+pub(super) fn keep_up(
+    runtime: &GlommioRuntime,
+    hosts: &Hosts,
+    store: &Store<CoreMailbox, GlommioRuntime>,
+    shared: &Shared,
+    peers: Option<&NodePeers>,
+    adjusted: &Adjusted,
+) {
+    let config = &shared.config;
+    let here = config.cluster.as_ref().map_or(NodeIndex(0), |cluster| cluster.this);
+    let nodes = forming::nodes(config, here);
+    let mut sets: Vec<SetIndex> = hosts.keys().map(|(set, _)| *set).collect();
+    sets.dedup();
+    for set in sets {
+        let seats = upkeep::Seats::new(nodes[usize::from(set.0)].clone(), here);
+        let (peers, reach) = (peers.cloned(), shared.reach.clone());
+        let all_speak = move |version| peers.as_ref().is_none_or(|peers| peers.all_speak(version));
+        runtime.spawn(upgrade::finish(store.clone(), set, seats.clone(), reach, all_speak));
+        runtime.spawn(upkeep::settle_forever(store.clone(), set, seats.clone()));
+        runtime.spawn(purge::purge_forever(store.clone(), set, seats.clone(), purge::PAUSE));
+        runtime.spawn(orphans::sweep_forever(store.clone(), set, seats.clone()));
+        runtime.spawn(upkeep::release_relocated_forever(store.clone(), set, seats.clone()));
+        let interval = upkeep::COMPARE_INTERVAL;
+        runtime.spawn(upkeep::even_out_forever(store.clone(), set, seats.clone(), interval));
+        runtime.spawn(growth::grow_forever(store.clone(), set, seats.clone()));
+        let adjusted = Rc::clone(adjusted);
+        let rest = move || adjusted.borrow().upload_rest;
+        runtime.spawn(upkeep::sweep_uploads_forever(store.clone(), set, seats, rest));
+    }
+    let silences = Rc::default();
+    for host in hosts.values() {
+        let silences = Rc::clone(&silences);
+        runtime.spawn(host.clone().watch(store.clone(), vacancy::MOUNTS_COME_LATE, silences));
+        let adjusted = Rc::clone(adjusted);
+        let pace = move || adjusted.borrow().scrub;
+        runtime.spawn(host.clone().scrub_forever(store.clone(), pace));
+    }
+}

@@ -1,0 +1,127 @@
+//! Puts together what one core offers to clients and to other nodes, and its own way to these.
+
+use std::rc::Rc;
+
+use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::seam::Spawn;
+use basalt_net::cores::{CoreMailbox, Forward};
+use basalt_net::peers::Peers;
+use futures_util::FutureExt;
+
+use super::door::ForPeers;
+use super::frost::Frost;
+use super::metrics::Pages;
+use super::nodes::Nodes;
+use super::overview::Overview;
+use super::peering::{self, NodeDial, Serving};
+use super::witness::Witness;
+use super::{Shared, errands, forming, lines};
+use crate::admin::Admin;
+use crate::cluster::Cluster;
+use crate::object::Store;
+use crate::s3;
+use crate::webhook::Part;
+
+pub(super) type NodePeers = Peers<GlommioRuntime, NodeDial>;
+
+/// This core's way to the other nodes.
+pub(super) fn peers(runtime: &GlommioRuntime, shared: &Shared, cluster: &Cluster) -> NodePeers {
+    let dial = NodeDial::new(Rc::new(cluster.clone()), shared.config.certificates.clone());
+    let identity = peering::identity(cluster, Some(shared.plan.deployment));
+    let tells = runtime.core() == CoreId(0);
+    Peers::new(runtime.clone(), dial, identity, shared.reach.clone(), tells)
+}
+
+pub(super) fn forward(peers: Option<NodePeers>) -> Forward {
+    match peers {
+        Some(peers) => Rc::new(move |node, set, requests, answers| {
+            peers.ask(node, set, requests, answers);
+        }),
+        None => Rc::new(|_, _, _, _| unreachable!("all drives are here")),
+    }
+}
+
+/// What this core does for the other nodes.
+pub(super) fn for_peers(
+    runtime: &GlommioRuntime,
+    shared: &Shared,
+    mailbox: &CoreMailbox,
+    nodes: &Nodes,
+    (witness, frost): (&Witness, &Frost),
+) -> Option<ForPeers> {
+    let cluster = shared.config.cluster.as_ref()?;
+    let deployment = shared.plan.deployment;
+    Some(ForPeers {
+        identity: peering::identity(cluster, Some(deployment)),
+        reach: shared.reach.clone(),
+        credit_bytes: peering::credit_bytes(cluster, shared.config.arena_bytes),
+        serving: Rc::new(Serving {
+            runtime: runtime.clone(),
+            mailbox: mailbox.clone(),
+            deployment,
+            sets: shared.plan.set_count(),
+            seats: Rc::new(forming::own_seats(&shared.config)),
+            nodes: nodes.clone(),
+            ending: shared.ending.clone(),
+            witness: witness.clone(),
+            frost: frost.clone(),
+        }),
+    })
+}
+
+pub(super) type CoreServer = s3::Server<CoreMailbox, GlommioRuntime>;
+
+pub(super) fn serve_s3(
+    runtime: &GlommioRuntime,
+    shared: &Shared,
+    store: Store<CoreMailbox, GlommioRuntime>,
+    (overview, witness, frost): (Overview, Witness, Frost),
+    pages: Pages,
+) -> CoreServer {
+    let config = &shared.config;
+    let admin = Admin::new(
+        store.clone(),
+        overview.clone(),
+        shared.plan.deployment,
+        config.settings.region.clone(),
+        shared.ending.clone(),
+        frost,
+    );
+    let admin = move |question| admin.clone().answer(question).boxed_local();
+    let (are_public, seen, counting) = (config.public_metrics, overview.clone(), store.clone());
+    let page = Box::new(move |page| {
+        let (pages, seen, store) = (pages.clone(), seen.clone(), counting.clone());
+        let told = async move {
+            let used = match page {
+                // While too few drives answer, these figures are left out, not told to be zero.
+                s3::MetricsPage::Cluster | s3::MetricsPage::Bucket => {
+                    store.used_buckets().await.ok()
+                }
+                s3::MetricsPage::Node | s3::MetricsPage::Resource => None,
+            };
+            pages.page(page, seen, used.as_deref()).await
+        };
+        told.boxed_local()
+    });
+    let metrics = s3::Metrics { are_public, page };
+    let (places, nodes) = (overview.places.clone(), overview.nodes.clone());
+    let look = move |topic, seen| witness.clone().ask_all(nodes.clone(), topic, seen).boxed_local();
+    let node = s3::Node {
+        part: Part {
+            node: places.endpoint(places.this).to_owned(),
+            core: runtime.core().0,
+            cores: config.cores,
+        },
+        health: Box::new(move |question| overview.health(question)),
+        metrics,
+        admin: Box::new(admin),
+        look: Rc::new(look),
+        errands: errands::runner(runtime, config.authorities.clone()),
+        lines: lines::dialer(config.authorities.clone()),
+    };
+    let server = s3::Server::new(store, runtime.clone(), config.settings.clone(), node);
+    if runtime.core() == CoreId(0) {
+        runtime.spawn(server.identities().clone().renew_keys_at_start());
+    }
+    server
+}

@@ -1,0 +1,67 @@
+//! How the cores of a node stop together.
+//!
+//! Invariant: no core closes its drives before every core has finished its requests, which may need them.
+
+use std::cell::{Cell, RefCell};
+
+use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
+use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use futures_channel::oneshot::{self, Receiver};
+use futures_util::future::{FutureExt, Shared};
+
+/// What every core is told.
+#[derive(Clone, Copy)]
+pub(super) enum Stop {
+    Begun,
+    /// One more core has finished its requests.
+    Finished,
+}
+
+/// With room for all that is ever told.
+pub(super) fn queues(cores: u16) -> (Outbox<Stop>, Vec<Inlet<Stop>>) {
+    outbox(cores, 1 + usize::from(cores))
+}
+
+/// One core's part in it. Its receivers end when their senders are dropped.
+pub(super) struct Stopping {
+    outbox: Outbox<Stop>,
+    cores: u16,
+    begun: Shared<Receiver<()>>,
+    finished: Receiver<()>,
+}
+
+impl Stopping {
+    pub(super) fn new(
+        runtime: &GlommioRuntime,
+        outbox: Outbox<Stop>,
+        inlet: Inlet<Stop>,
+        cores: u16,
+    ) -> Self {
+        let ((begin, begun), (finish, finished)) = (oneshot::channel(), oneshot::channel());
+        let [begin, finish] = [begin, finish].map(|sender| RefCell::new(Some(sender)));
+        let serving = Cell::new(cores);
+        inlet.attach(runtime, move |stop| match stop {
+            Stop::Begun => drop(begin.take()),
+            Stop::Finished if serving.get() > 1 => serving.update(|cores| cores - 1),
+            Stop::Finished => drop(finish.take()),
+        });
+        Self { outbox, cores, begun: begun.shared(), finished }
+    }
+
+    pub(super) fn begun(&self) -> impl Future<Output = ()> + Clone + use<> {
+        self.begun.clone().map(drop).shared()
+    }
+
+    /// This core has finished its requests. Waits until all have.
+    pub(super) async fn await_others(self) {
+        tell_all(&self.outbox, self.cores, Stop::Finished);
+        self.finished.map(drop).await;
+    }
+}
+
+pub(super) fn tell_all(outbox: &Outbox<Stop>, cores: u16, stop: Stop) {
+    for core in 0..cores {
+        // Only a core that has failed takes nothing, and that ends the process.
+        let _ = outbox.post(CoreId(core), stop);
+    }
+}
