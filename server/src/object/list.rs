@@ -28,8 +28,8 @@ use super::error::Result;
 use super::metadata::{decode_checksums, decode_metadata};
 use super::store::Store;
 
-/// Keys asked of a drive at once.
-const PAGE_KEYS: u32 = 1000;
+/// Keys asked of a drive at once: one more than a client takes tells whether its listing goes on.
+const PAGE_KEYS: u32 = 1001;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub async fn list(&self, list: List) -> Result<Listing> {
@@ -44,7 +44,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             .map(|set| Range {
                 prefix: key(&list.prefix),
                 delimiter: list.delimiter.clone(),
-                page_keys: list.limit.min(PAGE_KEYS),
+                page_keys: list.limit.saturating_add(1).min(PAGE_KEYS),
                 ..Range::from(set, key(&list.prefix), after.clone())
             })
             .collect();

@@ -200,7 +200,7 @@ impl Walk {
             prefix,
             page_keys,
             delimiter: None,
-            heads: heads.in_pages_of(page_keys),
+            heads: heads.in_pages_of(page_keys + 1),
             batch: VecDeque::new(),
             archives: None,
             passed: after.map(|after| match after {
