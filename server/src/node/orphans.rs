@@ -159,12 +159,51 @@ async fn sweep<M: Mailbox, R: Runtime>(
 mod tests {
     use std::collections::BTreeSet;
 
+    use basalt_engine::record::Kind;
     use basalt_engine::request::{Reply, SmallShard};
     use basalt_engine::seam::Clock;
-    use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId};
+    use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot};
 
     use super::*;
-    use crate::object::testing::TestStore;
+    use crate::object::testing::{TestStore, bare_record};
+
+    #[test]
+    fn a_drive_that_is_being_filled_keeps_orphans_of_an_object_that_is_lost() {
+        for (kind, left) in [(Kind::Lost, 1), (Kind::Tombstone, 0)] {
+            let world = TestStore::new(2, 1_700_000_000_000);
+            let (store, drives) = (world.store.for_records(), world.mailbox.drives.clone());
+            world.simulation.block_on(&world.runtime, async move {
+                let (set, key) = (SetIndex(0), Key::new(Keyspace::Objects, Incarnation(1), b"key"));
+                let record = bare_record(&store, kind);
+                for drive in &drives[1..] {
+                    let (epoch, key, record) = (drive.map().epoch, key.clone(), record.clone());
+                    drive
+                        .handle(Request::Learn {
+                            epoch,
+                            key,
+                            slot: Slot::first(0),
+                            record,
+                            copy: None,
+                        })
+                        .await;
+                }
+                let (payload, operation) = (PayloadId(1), OperationId(1));
+                let shard = SmallShard::copy(payload, "a part".into());
+                let staged =
+                    drives[0].handle(Request::StageSmall { payload, key, operation, shard });
+                assert!(matches!(staged.await, Reply::Done));
+                let map = store.join(set, DriveIndex(0), drives[0].id()).await.unwrap();
+                store.install(set, &map).await.unwrap();
+                assert!(!map.drives[0].voting);
+                let mut window = Window::default();
+                for _ in 0..8 {
+                    sweep(&store, set, &Seats::all_here(4), &mut window).await;
+                    store.runtime().sleep(SWEEP_INTERVAL).await;
+                }
+                assert_eq!(drives[0].payload_count(), left, "beside {kind:?}");
+            });
+        }
+    }
 
     #[test]
     fn orphans_are_gone_through_window_by_window() {

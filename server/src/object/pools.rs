@@ -6,3 +6,5 @@ pub(super) mod payload_home;
 pub(super) mod rewriting;
 pub(super) mod seal;
 pub(super) mod takeover;
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-//! A store over simulated drives of one set, for the tests of this module and of what stands on it.
+//! A store over simulated drives, for the tests of this module and of what stands on it.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::drive::{Drive, Format};
+use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimDisk, SimRuntime, SimStorage, Simulation, WallSkew};
@@ -25,7 +26,7 @@ const WALL_START_MS: i64 = 1_700_000_000_000;
 
 type TestDrive = Rc<Drive<SimRuntime, SimStorage>>;
 
-/// Hands requests straight to the drives of the one set; those that are off do not answer.
+/// Hands requests straight to the drives of all sets, which are numbered through; those that are off do not answer.
 #[derive(Clone)]
 pub(crate) struct TestMailbox {
     runtime: SimRuntime,
@@ -35,23 +36,27 @@ pub(crate) struct TestMailbox {
     pub(crate) wrong: Rc<Cell<Option<DriveIndex>>>,
     /// The longest that a request is on its way.
     pub(crate) way: Rc<Cell<Duration>>,
+    /// Pages of listings that drives were asked for.
+    pub(crate) pages: Rc<Cell<usize>>,
 }
 
 impl Mailbox for TestMailbox {
     fn drive_count(&self, _set: SetIndex) -> usize {
-        self.drives.len()
+        DRIVES.into()
     }
 
     fn away(&self, _set: SetIndex, _drive: DriveIndex) -> Option<NodeIndex> {
         None
     }
 
-    fn send(&self, _set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
+    fn send(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
         let (sender, replies) = Replies::expect(requests.len());
         for (index, request) in requests {
-            let drive = Rc::clone(&self.drives[usize::from(index.0)]);
-            let is_off = self.off.borrow().contains(&index);
-            let is_wrong = self.wrong.get() == Some(index);
+            let number = DriveIndex(set.0 as u8 * DRIVES + index.0);
+            self.pages.update(|pages| pages + usize::from(matches!(request, Request::List(_))));
+            let drive = Rc::clone(&self.drives[usize::from(number.0)]);
+            let is_off = self.off.borrow().contains(&number);
+            let is_wrong = self.wrong.get() == Some(number);
             let sender = sender.clone();
             let (runtime, way) = (self.runtime.clone(), self.way.get());
             self.runtime.spawn(async move {
@@ -108,19 +113,34 @@ impl TestStore {
         part_bytes_min: u64,
         length: BlockCount,
     ) -> Self {
+        Self::of_sets(seed, now_ms, part_bytes_min, length, (1, 1))
+    }
+
+    /// Two sets of the founding, and a third to which nothing has moved yet.
+    pub(crate) fn grown(seed: u64) -> Self {
+        Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, BlockCount(1 << 18), (2, 3)).upgraded()
+    }
+
+    fn of_sets(
+        seed: u64,
+        now_ms: i64,
+        part_bytes_min: u64,
+        length: BlockCount,
+        (founded_sets, sets): (u16, u8),
+    ) -> Self {
         let simulation = Simulation::new(seed);
         let runtime = simulation.group();
         runtime.set_wall(WallSkew { offset_ms: now_ms - WALL_START_MS, drift_ppm: 0 });
-        let members = (0..DRIVES)
-            .map(|index| Member { drive: DriveId(u128::from(index) + 1), voting: true })
-            .collect();
-        let map = SetMap { epoch: Epoch(1), generation: 0, drives: members };
-        let (formatting, formed_map) = (runtime.clone(), map.clone());
+        let member = |number| Member { drive: DriveId(u128::from(number) + 1), voting: true };
+        let members = |set: u8| (set * DRIVES..(set + 1) * DRIVES).map(member).collect();
+        let map = |set| SetMap { epoch: Epoch(1), generation: 0, drives: members(set) };
+        let maps: Vec<SetMap> = (0..sets).map(map).collect();
+        let (formatting, formed_maps) = (runtime.clone(), maps.clone());
         let drives = simulation.block_on(&runtime, async move {
             let mut drives = Vec::new();
-            for position in 0..DRIVES {
-                let disk = SimDisk::new(seed ^ u64::from(position), length);
-                drives.push(form(&formatting, &disk, position, &formed_map).await);
+            for number in 0..sets * DRIVES {
+                let disk = SimDisk::new(seed ^ u64::from(number), length);
+                drives.push(form(&formatting, &disk, number, &formed_maps).await);
             }
             drives
         });
@@ -130,13 +150,14 @@ impl TestStore {
             off: Rc::new(RefCell::new(Vec::new())),
             wrong: Rc::default(),
             way: Rc::default(),
+            pages: Rc::default(),
         };
         let parity = ClassParity { standard: 2, reduced_redundancy: 1 };
         let deployment = Deployment {
             id: DEPLOYMENT,
-            founded_sets: 1,
-            maps: vec![map],
-            parity: vec![parity],
+            founded_sets,
+            maps,
+            parity: vec![parity; sets.into()],
             part_bytes_min,
             lost_after: LOST_AFTER,
             admitted_bytes_max: 64 << 20,
@@ -147,18 +168,22 @@ impl TestStore {
 
     /// As it is once every node is known to run this release.
     pub(crate) fn upgraded(self) -> Self {
-        let store = self.store.clone();
-        let begin = async move { store.begin_generations(SetIndex(0)).await };
-        self.simulation.block_on(&self.runtime, begin).expect("all drives answer");
+        for set in self.store.sets() {
+            let store = self.store.clone();
+            let begin = async move { store.begin_generations(set).await };
+            self.simulation.block_on(&self.runtime, begin).expect("all drives answer");
+        }
         self
     }
 }
 
-async fn form(runtime: &SimRuntime, disk: &SimDisk, position: u8, map: &SetMap) -> TestDrive {
+async fn form(runtime: &SimRuntime, disk: &SimDisk, number: u8, maps: &[SetMap]) -> TestDrive {
+    let (set, position) = (number / DRIVES, number % DRIVES);
+    let map = &maps[usize::from(set)];
     let format = Format {
         drive: map.drives[usize::from(position)].drive,
         deployment: DEPLOYMENT,
-        set: SetIndex(0),
+        set: SetIndex(set.into()),
         position,
         sets: SetCount::default(),
         map: map.clone(),
@@ -169,6 +194,11 @@ async fn form(runtime: &SimRuntime, disk: &SimDisk, position: u8, map: &SetMap) 
     let drive = Drive::open(runtime.clone(), disk.open(runtime)).await.expect("opened");
     drive.mark_formed().await.expect("formed");
     drive
+}
+
+/// A record without payload.
+pub(crate) fn bare_record(store: &Store<TestMailbox, SimRuntime>, kind: Kind) -> Record {
+    Record::encode(&Fields { kind, ..store.tombstone().fields() })
 }
 
 /// Settles every key that any drive knows, twice, since settling one may change another.

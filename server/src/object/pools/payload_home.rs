@@ -99,7 +99,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     async fn end_seal(&self, set: SetIndex, key: &Key, seal: &Record) -> Result<bool> {
         if let Some(home) = self.home_of(key).await? {
             // Whoever sealed it may not have lived to bring the log over.
-            self.read_key(home, key).await?;
+            let at_home = self.read_key(home, key).await?;
             let object = match key.space() {
                 Keyspace::Versions => archived_in(key).map(|(object, _)| object),
                 Keyspace::Uploads | Keyspace::Parts => object_key(key),
@@ -115,6 +115,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
             }
             let operation = head.map_or(seal.operation(), |record| record.operation());
+            let is_current = at_home.head().is_some_and(|(_, now)| now.operation() == operation);
+            // Markers and uploads have no payload to wait for, and are not to rest on fewer drives than before.
+            if seal.payload_count() == 0
+                && is_current
+                && matches!(self.settle_key(home, key).await?, Settled::OnLiveDrives)
+            {
+                return Ok(false);
+            }
             let orphan = seal.payloads().next().map(|layout| Orphan {
                 payload: layout.payload,
                 key: key.clone(),

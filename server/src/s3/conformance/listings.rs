@@ -21,6 +21,17 @@ fn with_keys(keys: &[&str]) -> World {
 const KEYS: [&str; 8] = ["a", "b/", "b/1", "b/2/x", "b/2/y", "c!", "c/1", "d"];
 
 #[test]
+fn a_page_that_is_not_the_last_takes_one_page_of_the_drives() {
+    let world = with_keys(&KEYS);
+    for form in ["list-type=2", "versions"] {
+        world.store.mailbox().pages.set(0);
+        let page = world.ask("GET", &format!("/bucket?max-keys=3&{form}"), &[], b"");
+        assert_eq!(page.element("IsTruncated"), "true");
+        assert_eq!(world.store.mailbox().pages.get(), 1, "{form}");
+    }
+}
+
+#[test]
 fn prefix_and_delimiter_select_and_group() {
     let world = with_keys(&KEYS);
     let cases: [(&str, &[&str], &[&str]); 12] = [
