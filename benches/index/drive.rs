@@ -21,14 +21,17 @@ use basalt_engine::units::{
 use futures_util::future::join_all;
 
 use crate::Plan;
+use crate::emptying::{empty, tell_state};
 use crate::meter::{Meter, ROUND, ROUNDS, heading, tell};
 use crate::objects::{BUCKET, OBJECT_BYTES, key, mixed, record};
 
-type OneDrive = Rc<Drive<GlommioRuntime, DirectStorage>>;
+pub(crate) type OneDrive = Rc<Drive<GlommioRuntime, DirectStorage>>;
 
-const EPOCH: Epoch = Epoch(1);
+pub(crate) const EPOCH: Epoch = Epoch(1);
 pub(crate) const WRITERS: usize = 128;
 const READERS: usize = 32;
+/// Fewer keys are listed several times.
+const LISTED_MIN: u64 = 1_000_000;
 /// The file grows as it is needed.
 const LENGTH_MAX: BlockCount = BlockCount(1 << 30);
 const ARENA_BYTES: u64 = 64 << 20;
@@ -68,6 +71,7 @@ async fn grow(runtime: &GlommioRuntime, path: &Path, plan: &Plan) {
         opened.await.expect("it opens")
     };
     let (mut drive, mut had) = (open(storage).await, 0);
+    tell_state(&drive, "new").await;
     for &size in &plan.sizes {
         heading("Basalt", size);
         write(&drive, had..size).await;
@@ -93,7 +97,13 @@ async fn grow(runtime: &GlommioRuntime, path: &Path, plan: &Plan) {
         println!("the index counts {} MiB of memory", drive.index_memory_bytes() >> 20);
         had = size;
     }
+    empty(runtime, &drive, had).await;
     drive.close().await.expect("the drive works");
+    drop(drive);
+    let storage = storage_when_free(runtime, path).await;
+    let segments = Inspection::read(&storage).await.expect("a drive").segments();
+    let live: u64 = segments.iter().map(|segment| segment.live_bytes).sum();
+    println!("closed: {} KiB live in its segments", live >> 10);
 }
 
 async fn storage_when_free(runtime: &GlommioRuntime, path: &Path) -> DirectStorage {
@@ -178,22 +188,46 @@ async fn ask(drive: &OneDrive, name: &str, numbers: Range<u64>, payload: bool) {
     tell(name, &mut rounds[1..]);
 }
 
-async fn list(drive: &OneDrive, keys: u64) {
-    let (meter, mut listed) = (Meter::start(), 0);
-    let mut request = ListRequest {
+pub(crate) fn first_page() -> ListRequest {
+    ListRequest {
         prefix: Key::new(Keyspace::Objects, BUCKET, b""),
         after: None,
         delimiter: None,
         markers: false,
         seals: false,
         limit: 1000,
-    };
-    while listed == 0 || request.after.is_some() {
-        let reply = drive.handle(Request::List(request.clone())).await;
-        let Reply::Listed(page) = reply else { panic!("{reply:?}") };
-        listed += page.entries.len() as u64;
-        request.after = page.fingerprint.next;
     }
-    assert_eq!(listed, keys, "every key is listed");
-    tell("LIST, keys", &mut [meter.cost(keys)]);
+}
+
+/// As the one drive that answers pages, and as one of those that confirm them.
+async fn list(drive: &OneDrive, keys: u64) {
+    let (mut pages, mut fingerprints) = (Vec::new(), Vec::new());
+    for _ in 0..LISTED_MIN.div_ceil(keys) {
+        let meter = Meter::start();
+        assert_eq!(list_by(drive, Request::List).await, keys, "every key is listed");
+        pages.push(meter.cost(keys));
+        let meter = Meter::start();
+        list_by(drive, Request::Fingerprint).await;
+        fingerprints.push(meter.cost(keys));
+    }
+    tell("LIST, keys", &mut pages);
+    tell("LIST, keys in fingerprints", &mut fingerprints);
+}
+
+/// Answers how many keys were shown.
+async fn list_by(drive: &OneDrive, ask: fn(ListRequest) -> Request) -> u64 {
+    let (mut request, mut listed) = (first_page(), 0);
+    loop {
+        request.after = match drive.handle(ask(request.clone())).await {
+            Reply::Listed(page) => {
+                listed += page.entries.len() as u64;
+                page.fingerprint.next
+            }
+            Reply::Fingerprint(fingerprint) => fingerprint.next,
+            other => panic!("{other:?}"),
+        };
+        if request.after.is_none() {
+            return listed;
+        }
+    }
 }

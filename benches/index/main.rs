@@ -1,12 +1,14 @@
 //! How one drive does with ever more keys, and fjall with the same: `bench-index DIRECTORY MIB KEYS...`.
 //!
 //! Each of the two runs in a process of its own with `MIB` MiB for its index. It takes small objects up to each number
-//! of keys, is opened anew, and is asked for keys that are there, for others that are not, and for all of them.
+//! of keys, is opened anew, and is asked for keys that are there, for others that are not, and for all of them. At the
+//! end the drive deletes and purges everything.
 #![expect(clippy::print_stdout, reason = "a tool")]
 #![expect(clippy::disallowed_methods, reason = "it measures real time")]
 
 mod beside;
 mod drive;
+mod emptying;
 mod meter;
 mod objects;
 

@@ -41,6 +41,10 @@ fn number(file: &str, name: &str) -> f64 {
     line.trim().trim_end_matches(" kB").parse().expect("a number")
 }
 
+pub(crate) fn resident_mib() -> f64 {
+    number("status", "VmRSS:") / 1024.0
+}
+
 pub(crate) fn heading(who: &str, keys: u64) {
     let title = format!("{who}, {keys} keys");
     println!("\n{title:<28}       1/s    CPU us    read B  written B  resident MiB");
@@ -52,6 +56,6 @@ pub(crate) fn tell(name: &str, rounds: &mut [Cost]) {
         rounds.sort_by(|one, other| one[at].total_cmp(&other[at]));
         rounds[rounds.len() / 2][at]
     });
-    let resident = number("status", "VmRSS:") / 1024.0;
+    let resident = resident_mib();
     println!("{name:<28}{rate:>10.0}{processor:>10.2}{read:>10.0}{written:>11.0}{resident:>14.0}");
 }

@@ -22,6 +22,29 @@ pub(crate) fn key(number: u64) -> Key {
     Key::new(Keyspace::Objects, BUCKET, name.as_bytes())
 }
 
+pub(crate) fn operation(number: u64) -> OperationId {
+    OperationId(id(number))
+}
+
+pub(crate) fn tombstone(number: u64) -> Record {
+    Record::encode(&Fields {
+        operation: operation(!number),
+        version: VersionId(id(!number)),
+        kind: Kind::Tombstone,
+        class: 0,
+        incarnation: BUCKET,
+        lineage: None,
+        modified_ms: 1_900_000_000_000 + number,
+        size: 0,
+        etag: Etag::default(),
+        form: PayloadForm::None,
+        payloads: Vec::new(),
+        checksums: Bytes::new(),
+        metadata: Bytes::new(),
+        annex: Annex::default(),
+    })
+}
+
 pub(crate) fn record(number: u64) -> Record {
     let layout = Layout {
         payload: PayloadId(id(number)),
@@ -35,7 +58,7 @@ pub(crate) fn record(number: u64) -> Record {
         order: Default::default(),
     };
     Record::encode(&Fields {
-        operation: OperationId(id(number)),
+        operation: operation(number),
         version: VersionId(id(number)),
         kind: Kind::Data,
         class: 0,

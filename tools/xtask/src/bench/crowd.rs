@@ -205,11 +205,17 @@ impl Crowd {
     /// Waits until drives have as few keys as they had, but not for longer than `limit`. Says how that ended.
     pub(super) fn await_purge(&self, keys_before: f64, limit: Duration) -> Result<String> {
         let (begun, mut told) = (Instant::now(), Instant::now());
+        // The last look at which no key had gone: until then the purge has waited for its round.
+        let (mut most, mut most_at) = (self.keys()? - keys_before, begun);
         loop {
             thread::sleep(LOOK);
             let (left, seconds) = (self.keys()? - keys_before, begun.elapsed().as_secs());
             if left <= OWN_KEYS * DRIVES as f64 {
-                return Ok(format!("purged after {seconds} s"));
+                let rate = (most - left) / DRIVES as f64 / most_at.elapsed().as_secs_f64();
+                return Ok(format!("purged after {seconds} s, {rate:.0} keys a second"));
+            }
+            if left >= most {
+                (most, most_at) = (left, Instant::now());
             }
             let state = format!("{left} keys not purged after {seconds} s");
             if begun.elapsed() >= limit {

@@ -5,6 +5,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -18,6 +19,7 @@ use crate::{command, random, server};
 const OBJECTS: [(usize, u64); 5] =
     [(0, 50_000), (100, 50_000), (1000, 50_000), (4000, 50_000), (1 << 20, 1000)];
 const SHORT_PART: u64 = 25;
+const FOR_MERGES: Duration = Duration::from_secs(5);
 const INSPECT_LIMIT: Duration = Duration::from_secs(300);
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
@@ -26,29 +28,62 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     let mut table = String::from(
         "| bytes | objects | each takes | ideal | times that | once deleted | |\n|---:|---:|---:|---:|---:|---:|---|\n",
     );
-    for (bytes, count) in OBJECTS {
-        let count = if options.short { count / SHORT_PART } else { count };
-        let folder = tempfile::tempdir_in(folder).context("a folder for the drives")?;
-        let mut crowd = Crowd::start(&program, folder.path(), 1, &options.budget)?;
-        let empty = stop_and_inspect(&mut crowd, &program)?;
-        let each = |live: f64| (live - empty) / count as f64;
-        crowd.start_again()?;
-        let keys_before = crowd.keys()?;
-        crowd.put(0..count, &random::bytes(1, bytes))?;
-        let taken = each(stop_and_inspect(&mut crowd, &program)?);
-        crowd.start_again()?;
-        crowd.delete(count)?;
-        let purged = crowd.await_purge(keys_before, Duration::from_secs(options.purge_seconds))?;
-        let left = each(stop_and_inspect(&mut crowd, &program)?);
-        let ideal = 2 * bytes;
-        let times = if ideal == 0 { String::new() } else { format!("{:.2}", taken / ideal as f64) };
-        table += &format!(
-            "| {bytes} | {count} | {taken:.0} | {ideal} | {times} | {left:.0} | {purged} |\n"
-        );
-        verdict.check(&format!("objects of {bytes} bytes"), crowd.check());
+    // Side by side: most of the time goes by in waiting for the purge.
+    let rows = thread::scope(|scope| {
+        let program = &program;
+        let sizes =
+            OBJECTS.map(|objects| scope.spawn(move || measure(options, program, folder, objects)));
+        sizes.map(|size| size.join().expect("it does not panic"))
+    });
+    for ((bytes, _), row) in OBJECTS.iter().zip(rows) {
+        let (row, answered) = row?;
+        table += &row;
+        verdict.check(&format!("objects of {bytes} bytes"), answered);
     }
     println!("\n{table}");
     Ok(verdict)
+}
+
+/// A row of the table, and whether all requests were answered.
+fn measure(
+    options: &Options,
+    program: &Path,
+    folder: &Path,
+    (bytes, count): (usize, u64),
+) -> Result<(String, Result<String>)> {
+    let count = if options.short { count / SHORT_PART } else { count };
+    let folder = tempfile::tempdir_in(folder).context("a folder for the drives")?;
+    let mut crowd = Crowd::start(program, folder.path(), 1, &options.budget)?;
+    let empty = stop_and_inspect(&mut crowd, program)?;
+    let each = |live: f64| (live - empty) / count as f64;
+    crowd.start_again()?;
+    let keys_before = crowd.keys()?;
+    crowd.put(0..count, &random::bytes(1, bytes))?;
+    let taken = each(stop_and_inspect(&mut crowd, program)?);
+    crowd.start_again()?;
+    crowd.delete(count)?;
+    let purged = crowd.await_purge(keys_before, Duration::from_secs(options.purge_seconds))?;
+    let left = each(what_stays(&mut crowd, program)?);
+    let ideal = 2 * bytes;
+    let times = if ideal == 0 { String::new() } else { format!("{:.2}", taken / ideal as f64) };
+    let row =
+        format!("| {bytes} | {count} | {taken:.0} | {ideal} | {times} | {left:.0} | {purged} |\n");
+    Ok((row, crowd.check()))
+}
+
+/// Rows of purged keys go with the merge after the next checkpoint, which a stop writes. So the server runs again until
+/// that frees nothing more.
+fn what_stays(crowd: &mut Crowd, program: &Path) -> Result<f64> {
+    let mut before = stop_and_inspect(crowd, program)?;
+    loop {
+        crowd.start_again()?;
+        thread::sleep(FOR_MERGES);
+        let now = stop_and_inspect(crowd, program)?;
+        if now >= before {
+            return Ok(before);
+        }
+        before = now;
+    }
 }
 
 /// Answers the live bytes of all drives.
