@@ -259,7 +259,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let claimant = self.claimant(&head).await?;
         head.claimant = claimant.as_ref();
         let is_administration = self.is_administration(uri, headers);
-        match self.inner.gate.awaits_hash(&head, arrival.now_ms, is_administration)? {
+        let takes_body = matches!(method, "PUT" | "POST");
+        match takes_body && self.inner.gate.awaits_hash(&head, arrival.now_ms, is_administration)? {
             true => body.spool(&self.inner.spool, &self.inner.runtime, watch).await.map(Some),
             false => Ok(None),
         }

@@ -37,6 +37,7 @@ struct Shared {
     bytes_max: u64,
     bodies: AtomicU64,
     bytes: AtomicU64,
+    failures: AtomicU64,
 }
 
 impl Default for Spool {
@@ -52,7 +53,13 @@ impl Default for Spool {
 
 impl Spool {
     pub(super) fn new(directory: PathBuf, bytes_max: u64) -> Self {
-        Self(Arc::new(Shared { directory, bytes_max, bodies: 0.into(), bytes: 0.into() }))
+        Self(Arc::new(Shared {
+            directory,
+            bytes_max,
+            bodies: 0.into(),
+            bytes: 0.into(),
+            failures: 0.into(),
+        }))
     }
 
     pub(super) async fn begin<R: Runtime>(&self, runtime: &R) -> Result<Spooled<R>, Failure> {
@@ -74,10 +81,16 @@ impl Spool {
         Failure::new(Code::SlowDown, text)
     }
 
+    /// Ever more seldom: anybody can bring it about.
     fn complain(&self, error: &io::Error) {
+        let times = self.0.failures.fetch_add(1, Relaxed) + 1;
+        if !times.is_power_of_two() {
+            return;
+        }
         tracing::warn!(
             directory = %self.0.directory.display(),
             %error,
+            times,
             "an upload without x-amz-content-sha256 cannot wait in a temporary file: set TMPDIR to another directory"
         );
     }

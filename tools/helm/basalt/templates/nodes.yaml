@@ -74,9 +74,13 @@ spec:
             {{- range $drives }}
             - {name: drive-{{ . }}, mountPath: /drives/{{ . }}}
             {{- end }}
-      {{- with .Values.tlsSecret }}
+            - {name: spool, mountPath: /var/tmp}
+            {{- if .Values.tlsSecret }}
             - {name: certs, mountPath: /certs, readOnly: true}
+            {{- end }}
       volumes:
+        - {name: spool, emptyDir: {}}
+      {{- with .Values.tlsSecret }}
         - name: certs
           secret:
             secretName: {{ quote . }}
