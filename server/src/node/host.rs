@@ -28,7 +28,7 @@ use futures_util::future::{Either, select};
 use super::formation::{Found, Identity};
 use super::silence::{NAP, Silences};
 use crate::object::Store;
-use crate::object::repair::membership::map_key;
+use crate::object::repair::membership::{is_taken_for_voting, map_key};
 pub(crate) use meter::Measured;
 use meter::{Kind, Meter};
 
@@ -207,7 +207,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         let unavailable =
             |reason| Served::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })));
         let Some(drive) = self.drive() else { return unavailable("the drive is down") };
-        if self.is_candidate(&drive) && !asks_a_candidate(self.set, &request) {
+        if self.is_candidate(&drive) && !asks_a_candidate(self.set, self.position, &request) {
             return unavailable("the drive has not joined its set");
         }
         let kind = Kind::of(&request);
@@ -447,14 +447,39 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 }
 
-/// What a candidate takes part in: the decision about the map that admits it.
-fn asks_a_candidate(set: SetIndex, request: &Request) -> bool {
+/// What a candidate takes part in: the decision about the map that admits it. It knows nothing of what the drive
+/// before it has accepted, so it promises nothing to who would take it for that one.
+fn asks_a_candidate(set: SetIndex, position: DriveIndex, request: &Request) -> bool {
     match request {
         Request::Accept { key, ballot, .. } => !ballot.is_fast() && *key == map_key(set),
-        Request::Prepare { key, .. }
-        | Request::Learn { key, .. }
-        | Request::Certify { key, .. } => *key == map_key(set),
+        Request::Prepare { key, ballot, .. } => {
+            !is_taken_for_voting(*ballot, position) && *key == map_key(set)
+        }
+        Request::Learn { key, .. } | Request::Certify { key, .. } => *key == map_key(set),
         Request::InstallMap { .. } | Request::Status => true,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::subset::DriveSet;
+    use basalt_engine::units::{Ballot, Epoch, Slot};
+
+    use super::*;
+    use crate::object::repair::membership::proposer_of_map;
+
+    #[test]
+    fn a_candidate_promises_only_to_who_knows_that_it_is_one() {
+        let (set, all) = (SetIndex(0), DriveSet::all(16));
+        for (known, random) in all.iter().zip([0, u64::MAX].into_iter().cycle()) {
+            let ballot =
+                Ballot { round: 1, proposer: proposer_of_map(random, all - DriveSet::one(known)) };
+            let (epoch, key, slot) = (Epoch(1), map_key(set), Slot::first(1));
+            let prepare = Request::Prepare { epoch, key, slot, ballot, base: None };
+            for position in all.iter() {
+                assert_eq!(asks_a_candidate(set, position, &prepare), position == known);
+            }
+        }
     }
 }

@@ -21,6 +21,7 @@ use basalt_net::proposer::Ground;
 use super::bucket::SYSTEM_SET;
 use super::error::{Error, Result};
 use super::key::head::KeyRead;
+use super::repair::membership::{MAPS, proposer_of_map};
 use super::store::{Place, Store};
 use super::upload::object_key;
 use super::version::archived_in;
@@ -296,13 +297,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             }
             Right::Records => {}
         }
+        let (voting, random) = (self.voting_drives(set), self.runtime().random_u64());
+        let is_map = key.space() == Keyspace::System && key.name().starts_with(MAPS.as_bytes());
         Ok(Ground {
             set,
             quorums: self.quorums(set),
-            voting: self.voting_drives(set),
+            voting,
             epoch: self.epoch(set),
             generation: self.generation(set).max(1),
-            proposer: self.runtime().random_u64(),
+            proposer: if is_map { proposer_of_map(random, voting) } else { random },
         })
     }
 }

@@ -16,8 +16,8 @@ use basalt_net::link;
 
 use super::survey::{Survey, Surveyed};
 use super::{Figure, Teller, Text};
-use crate::node::Hosts;
 use crate::node::host::Measured;
+use crate::node::hosts::Hosts;
 use crate::node::places::Places;
 use crate::object::Store;
 

@@ -9,7 +9,9 @@
 use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::seam::Runtime;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex};
+use basalt_engine::units::{
+    Ballot, DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SET_DRIVES_MAX, SetIndex,
+};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -18,6 +20,9 @@ use crate::object::error::{Error, Result};
 use crate::object::key::asking::STEP_DEADLINE;
 use crate::object::key::register::Write;
 use crate::object::store::Store;
+
+/// What the names of the registers of maps begin with.
+pub(in crate::object) const MAPS: &str = "map/";
 
 /// How many drives of a set are there, and how many have to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -198,9 +203,20 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 }
 
+/// The id of who proposes a map. Its lowest bits tell which drives it does not take for voting ones.
+pub(crate) fn proposer_of_map(random: u64, voting: DriveSet) -> u64 {
+    let all = random | ((1 << SET_DRIVES_MAX) - 1);
+    voting.iter().fold(all, |id, drive| id & !(1 << drive.0))
+}
+
+/// Whether who proposes a map at `ballot` takes what stands at `position` for a voting drive.
+pub fn is_taken_for_voting(ballot: Ballot, position: DriveIndex) -> bool {
+    ballot.proposer >> position.0 & 1 == 0
+}
+
 /// The register that holds a set's map, on the set itself.
 pub fn map_key(set: SetIndex) -> Key {
-    let name = format!("map/{}", set.0);
+    let name = format!("{MAPS}{}", set.0);
     Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())
 }
 
