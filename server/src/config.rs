@@ -150,11 +150,13 @@ impl Settings {
         let (certificates, authorities) =
             certificates::find(global.certs_dir.as_deref(), environment.home())?;
         certificates::check_scheme(&topology, certificates.as_ref())?;
+        let mut doubts: Vec<_> =
+            arguments::doubts(&arguments, &topology).chain(environment.doubts()).collect();
         // Where drives are URLs, those have said which it is to be.
         if let (Some(directory), None, []) = (&global.certs_dir, &certificates, &topology.nodes[..])
             && !confirmed.contains(&Matter::PlainHttp)
         {
-            certificates::check_http_is_meant(directory, &mut warnings)?;
+            doubts.extend(certificates::check_http_is_meant(directory, &mut warnings)?);
         }
         if peers.is_some() && topology.nodes.len() < 2 {
             warnings.push("there are no other nodes; --peer-address has no effect".into());
@@ -169,7 +171,7 @@ impl Settings {
         memory::given(environment)?;
         warn_without_effect(server, environment, &mut warnings);
         Ok(Self {
-            doubts: arguments::doubts(&arguments, &topology).chain(environment.doubts()).collect(),
+            doubts,
             confirmed,
             topology,
             adjustable,

@@ -100,6 +100,7 @@ pub struct Environment {
     /// What holds where no variable has a value, by its name without prefix: what it is called, and the value.
     below: BTreeMap<String, (String, String)>,
     home: Option<PathBuf>,
+    state_directory: Option<PathBuf>,
     is_kubernetes: bool,
 }
 
@@ -111,6 +112,10 @@ impl Environment {
         for (name, value) in process {
             if name == "HOME" {
                 environment.home = Some(PathBuf::from(value));
+                continue;
+            }
+            if name == "STATE_DIRECTORY" {
+                environment.state_directory = Some(PathBuf::from(value));
                 continue;
             }
             environment.is_kubernetes |= name == "KUBERNETES_SERVICE_HOST";
@@ -215,6 +220,11 @@ impl Environment {
 
     pub fn home(&self) -> Option<&PathBuf> {
         self.home.as_ref()
+    }
+
+    /// What systemd keeps for this service.
+    pub fn state_directory(&self) -> Option<&PathBuf> {
+        self.state_directory.as_ref()
     }
 
     /// Kubernetes started the process.

@@ -136,6 +136,9 @@ fn a_directory_without_certificates_is_no_reason_for_http() {
     fs::write(place.join("certs/server.pem"), &authority).unwrap();
     assert_says(&refused(place, &line, &ROOT), &["holds CAs, server.pem"]);
     serve(place, &line, &[ROOT[0], ROOT[1], ("BASALT_CONFIRM", "plain-http")], get);
+    fs::remove_dir_all(place.join("certs")).unwrap();
+    fs::create_dir(place.join("certs")).unwrap();
+    assert_says(&serve(place, &line, &ROOT, get), &["is plain HTTP meant?"]);
 }
 
 #[test]

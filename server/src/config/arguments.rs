@@ -10,7 +10,8 @@ use crate::refusal::Refusal;
 use crate::topology::ellipses::Pattern;
 use crate::topology::{Pool, Topology};
 
-/// From the environment where it names any, otherwise from the command line.
+/// From the environment where it names any, otherwise from the command line. A service that is given none, and no file
+/// that should have had them, has one drive in the directory that systemd keeps for it.
 pub(super) fn decide(
     server: &Server,
     environment: &Environment,
@@ -18,7 +19,11 @@ pub(super) fn decide(
     warnings: &mut Vec<String>,
 ) -> Vec<String> {
     let Some(variable) = environment.first_of(&["ARGS", "VOLUMES", "ENDPOINTS"]) else {
-        return server.drives.clone();
+        let is_trial = server.drives.is_empty() && environment.get("CONFIG_ENV_FILE").is_none();
+        return match environment.state_directory() {
+            Some(directory) if is_trial => vec![directory.join("data").display().to_string()],
+            _ => server.drives.clone(),
+        };
     };
     let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
     let (meant, literal) = (words(variable.value), words(environment.literal(&variable)));

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::doubt::Matter;
+use crate::doubt::{Doubt, Matter};
 use crate::refusal::Refusal;
 use crate::tls::{AUTHORITIES, Authorities, Certificates};
 use crate::topology::Topology;
@@ -62,28 +62,32 @@ pub(super) fn check_scheme(
     }
 }
 
-/// Of a directory that was named, and has no pair. One with nothing but authorities was named for those.
+/// Of a directory that was named, and has no pair. One with nothing but authorities was named for those. An empty one
+/// is how the first release was told to serve HTTP, so it stops no node that has drives.
 pub(super) fn check_http_is_meant(
     directory: &Path,
     warnings: &mut Vec<String>,
-) -> Result<(), Refusal> {
+) -> Result<Option<Doubt>, Refusal> {
     let what = format!("there are no public.crt and private.key in {}", directory.display());
     let held = names(directory);
     if held == [AUTHORITIES] && !names(&directory.join(AUTHORITIES)).is_empty() {
         warnings.push(format!("{what}, only authorities to trust: HTTP is served, not HTTPS"));
-        return Ok(());
+        return Ok(None);
     }
+    let is_empty = held.iter().all(|name| name == AUTHORITIES);
     let held = match held.len() {
         0 => "nothing".to_owned(),
         1..=NAMES_SHOWN => held.join(", "),
         _ => format!("{} and more", held[..NAMES_SHOWN].join(", ")),
     };
-    Err(Matter::PlainHttp.unconfirmed(Refusal::usage(
-        what,
+    let question = Refusal::usage(
+        format!("{what}: is plain HTTP meant?"),
         format!("--certs-dir asks for HTTPS, and the directory holds {held}"),
         "put the certificate (fullchain.pem, tls.crt) there as public.crt and its key (privkey.pem, \
          tls.key) as private.key; links will do",
-    )))
+    );
+    let matter = Matter::PlainHttp;
+    if is_empty { Ok(Some(Doubt { matter, question })) } else { Err(matter.unconfirmed(question)) }
 }
 
 fn names(directory: &Path) -> Vec<String> {

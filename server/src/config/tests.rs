@@ -133,6 +133,16 @@ fn certificates_are_used_or_refused_and_never_ignored() {
 }
 
 #[test]
+fn the_drive_of_a_trial_gives_way_to_any_that_are_named() {
+    let state = ("STATE_DIRECTORY", "/var/lib/basalt");
+    let drives = |settings: Settings| settings.topology.pools[0].drives.len();
+    assert_eq!(drives(decide(&[], &[state]).unwrap()), 1);
+    assert_eq!(drives(decide(&["/d{1...4}"], &[state]).unwrap()), 4);
+    assert_eq!(drives(decide(&[], &[state, ("MINIO_ENDPOINTS", "/d{1...4}")]).unwrap()), 4);
+    assert!(decide(&[], &[state, ("MINIO_CONFIG_ENV_FILE", "/no/such/file")]).is_err());
+}
+
+#[test]
 fn what_has_no_effect_is_said() {
     let settings = decide(
         &["--memlimit", "1GiB", "/data"],

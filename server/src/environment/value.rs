@@ -27,10 +27,13 @@ pub(super) fn of_process<'a>(name: &str, written: &'a str) -> Read<'a> {
 pub(super) fn of_file<'a>(name: &str, written: &'a str) -> Result<Read<'a>, &'static str> {
     match quoted(written, &QUOTES) {
         Some(text) if is_secret(name) => Ok(Read { text, oddity: None }),
-        None if written.starts_with(['"', '\'']) => match is_secret(name) {
-            true => Ok(Read { text: written, oddity: Some("has a quote that is not closed") }),
-            false => Err("a quote is opened, and not closed at the end of the value"),
-        },
+        // Flags may go on in the next line, and are for whoever starts the server.
+        None if written.starts_with(['"', '\'']) && !name.ends_with("_OPTS") => {
+            match is_secret(name) {
+                true => Ok(Read { text: written, oddity: Some("has a quote that is not closed") }),
+                false => Err("a quote is opened, and not closed at the end of the value"),
+            }
+        }
         _ => Ok(of_process(name, written)),
     }
 }
