@@ -165,7 +165,11 @@ test("the first view is small and strict; signing out leaves nothing", async (t)
   const bytes = await page.evaluate(() =>
     performance.getEntries().reduce((sum, one) => sum + (one.transferSize ?? 0), 0),
   );
-  t.diagnostic(`first view: ${bytes} bytes`);
+  const painted = await page.evaluate(async () => {
+    await new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)));
+    return performance.getEntriesByName("first-contentful-paint")[0]?.startTime;
+  });
+  t.diagnostic(`first view: ${bytes} bytes, ${Math.round(painted)} ms`);
   assert(bytes > 10_000 && bytes < 150 << 10);
   const csp = (await fetch(node.console)).headers.get("content-security-policy");
   assert.match(csp, /default-src 'none'; script-src 'self';.*frame-ancestors 'none'/);

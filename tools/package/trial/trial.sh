@@ -117,10 +117,12 @@ a_file_that_systemd_passes_over_stops_the_start() {
 
 https_is_served_once_there_are_certificates() {
   echo 'BASALT_OPTS="--certs-dir /etc/basalt/certs"' >>/etc/default/basalt
-  is_refused 'there are no public.crt and private.key'
   cd /etc/basalt/certs
   openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 -subj /CN=basalt \
-    -addext subjectAltName=DNS:s3.example.com,IP:127.0.0.1 -keyout private.key -out public.crt
+    -addext subjectAltName=DNS:s3.example.com,IP:127.0.0.1 -keyout privkey.pem -out fullchain.pem
+  is_refused 'the directory holds fullchain.pem, privkey.pem'
+  mv fullchain.pem public.crt
+  mv privkey.pem private.key
   chown basalt: private.key
   start
   . /var/lib/basalt/.basalt-root-data

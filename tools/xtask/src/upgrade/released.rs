@@ -1,6 +1,6 @@
 //! The released server, built from the history of this repository.
 //!
-//! Its three crates are compiled as they were, without optimisation, and with the lists of dependencies of today: cargo
+//! Its three crates are compiled as they were, without optimisation, and with today's dependencies beside theirs: cargo
 //! then finds those built already. Nothing that today's build leaves in the same folder is overwritten, since crates
 //! and program go by the commit.
 
@@ -72,13 +72,20 @@ fn write_manifests(workspace: &Path, program: &str) -> Result<()> {
             &format!("\n[profile.release.package.basalt-{name}]\nopt-level = 0\ndebug = false\n");
         let folder = workspace.join(COMMIT).join(name);
         let (then, now) = (read(&folder)?, read(&today.join(name))?);
-        let manifest = then.replace(table(&then, "dependencies")?, table(&now, "dependencies")?);
+        let (had, has) = (table(&then, "dependencies")?, table(&now, "dependencies")?);
+        let is_gone = |line: &&str| has.lines().all(|kept| crate_in(kept) != crate_in(line));
+        let both: Vec<&str> = has.lines().chain(had.lines().filter(is_gone)).collect();
+        let manifest = then.replace(had, &both.join("\n"));
         let manifest = manifest.replace("name = \"basalt\"", &format!("name = \"{program}\""));
         fs::write(folder.join("Cargo.toml"), manifest)?;
     }
     fs::write(workspace.join("Cargo.toml"), root)?;
     fs::copy(today.join("Cargo.lock"), workspace.join("Cargo.lock"))?;
     Ok(())
+}
+
+fn crate_in(dependency: &str) -> Option<&str> {
+    dependency.split(['.', ' ']).next()
 }
 
 /// The lines of one table of a manifest.
