@@ -45,7 +45,7 @@ fn main() -> ExitCode {
     let cores = std::env::args().filter_map(|word| word.parse().ok()).next();
     let Some(cores) = cores else {
         say(
-            "| cores | request | allocations | messages | wake-ups | CPU, us | of that the busiest core |",
+            "| cores | request | allocations | messages | wake-ups | CPU, us | of that for the drives |",
         );
         say("|---:|---|---:|---:|---:|---:|---:|");
         return each_in_a_process_of_its_own(&["2", "8", "16"]);
@@ -117,11 +117,11 @@ fn measure(address: SocketAddr, cores: u16) {
             all_ask(&mut clients, requests);
             let each = |count: u64| count as f64 / (CONNECTIONS * requests) as f64;
             let allocations = each(allocations() - before.2);
-            let Spent { wake_ups, micros, busiest_micros } = Threads::now().since(&before.1);
+            let Spent { wake_ups, micros, drives_micros } = Threads::now().since(&before.1);
             let messages = each(messages(address) - before.0);
-            let [wake_ups, micros, busiest] = [wake_ups, micros, busiest_micros].map(each);
+            let [wake_ups, micros, drives] = [wake_ups, micros, drives_micros].map(each);
             say(&format!(
-                "| {cores} | {method} {} KiB | {allocations:.0} | {messages:.1} | {wake_ups:.1} | {micros:.0} | {busiest:.0} |",
+                "| {cores} | {method} {} KiB | {allocations:.0} | {messages:.1} | {wake_ups:.1} | {micros:.0} | {drives:.0} |",
                 bytes >> 10
             ));
         }

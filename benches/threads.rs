@@ -12,8 +12,8 @@ pub(crate) struct Threads(BTreeMap<PathBuf, [u64; 2]>);
 pub(crate) struct Spent {
     pub(crate) wake_ups: u64,
     pub(crate) micros: u64,
-    /// Of the one thread that ran most.
-    pub(crate) busiest_micros: u64,
+    /// Of the processor that has the drives: what the busiest core ran more than a middling one, and all other threads.
+    pub(crate) drives_micros: u64,
 }
 
 impl Threads {
@@ -28,14 +28,19 @@ impl Threads {
     }
 
     pub(crate) fn since(&self, earlier: &Self) -> Spent {
-        let mut spent = Spent::default();
+        let (mut spent, mut cores) = (Spent::default(), Vec::new());
         for (thread, [slept, ran]) in &self.0 {
             let Some([had_slept, had_run]) = earlier.0.get(thread) else { continue };
             let micros = (ran - had_run) / 1000;
             spent.wake_ups += slept - had_slept;
             spent.micros += micros;
-            spent.busiest_micros = spent.busiest_micros.max(micros);
+            match fs::read_to_string(thread.join("comm")).is_ok_and(|name| name.contains("core")) {
+                true => cores.push(micros),
+                false => spent.drives_micros += micros,
+            }
         }
+        cores.sort_unstable();
+        spent.drives_micros += cores[cores.len() - 1] - cores[(cores.len() - 1) / 2];
         spent
     }
 }
