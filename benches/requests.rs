@@ -45,7 +45,7 @@ fn main() -> ExitCode {
     let cores = std::env::args().filter_map(|word| word.parse().ok()).next();
     let Some(cores) = cores else {
         say(
-            "| cores | request | allocations | messages | wake-ups | CPU, us | of that for the drives |",
+            "| cores | request | allocations | messages | wake-ups | CPU, us | of that the set's core |",
         );
         say("|---:|---|---:|---:|---:|---:|---:|");
         return each_in_a_process_of_its_own(&["2", "8", "16"]);

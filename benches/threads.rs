@@ -12,7 +12,7 @@ pub(crate) struct Threads(BTreeMap<PathBuf, [u64; 2]>);
 pub(crate) struct Spent {
     pub(crate) wake_ups: u64,
     pub(crate) micros: u64,
-    /// Of the processor that has the drives: what the busiest core ran more than a middling one, and all other threads.
+    /// Of the processor that has the drives: the busiest core, and all threads that are no cores.
     pub(crate) drives_micros: u64,
 }
 
@@ -28,19 +28,18 @@ impl Threads {
     }
 
     pub(crate) fn since(&self, earlier: &Self) -> Spent {
-        let (mut spent, mut cores) = (Spent::default(), Vec::new());
+        let (mut spent, mut busiest) = (Spent::default(), 0);
         for (thread, [slept, ran]) in &self.0 {
             let Some([had_slept, had_run]) = earlier.0.get(thread) else { continue };
             let micros = (ran - had_run) / 1000;
             spent.wake_ups += slept - had_slept;
             spent.micros += micros;
             match fs::read_to_string(thread.join("comm")).is_ok_and(|name| name.contains("core")) {
-                true => cores.push(micros),
+                true => busiest = micros.max(busiest),
                 false => spent.drives_micros += micros,
             }
         }
-        cores.sort_unstable();
-        spent.drives_micros += cores[cores.len() - 1] - cores[(cores.len() - 1) / 2];
+        spent.drives_micros += busiest;
         spent
     }
 }
