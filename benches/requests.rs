@@ -1,8 +1,8 @@
-//! What a request takes that does not scale by itself, on 2, 8 and 16 cores, however many processors there are:
+//! What a request takes that does not scale by itself, on 2 to 64 cores, however many processors there are:
 //! allocations, messages between cores, wake-ups. The whole server runs in this process, on sixteen directories of the
 //! volume; its client is not counted. `cargo bench -p basalt-benches --bench requests`.
 //!
-//! Sixteen connections, as in `cargo xtask bench`: what requests that run side by side share (writes of
+//! Sixteen connections, as in `cargo xtask bench`, or one for each core: what requests that run side by side share (writes of
 //! journals, turns of the cores) is shared as it is there.
 
 #![allow(clippy::disallowed_methods, reason = "the client of a measurement is no work of a core")]
@@ -19,9 +19,11 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
+use basalt_net::node::NodeIndex;
 use basalt_server::cli::{Cli, Command};
 use basalt_server::config::Settings;
 use basalt_server::environment::Environment;
+use basalt_server::node::owners;
 use basalt_server::start;
 use counting_allocator::{Counting, allocations, leave_out_this_thread};
 use hmac::{Hmac, KeyInit, Mac};
@@ -45,10 +47,10 @@ fn main() -> ExitCode {
     let cores = std::env::args().filter_map(|word| word.parse().ok()).next();
     let Some(cores) = cores else {
         say(
-            "| cores | request | allocations | messages | wake-ups | CPU, us | of that the set's core |",
+            "| cores | request | allocations | messages | wake-ups | CPU, us | of that the busiest processor |",
         );
         say("|---:|---|---:|---:|---:|---:|---:|");
-        return each_in_a_process_of_its_own(&["2", "8", "16"]);
+        return each_in_a_process_of_its_own(&["2", "8", "16", "64"]);
     };
     let folder =
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder for the drives");
@@ -87,6 +89,8 @@ fn serve(address: SocketAddr, folder: &Path, cores: u16) {
     let cli = Cli::read(arguments.map(OsString::from)).expect("a command line");
     let Command::Server(server) = &cli.command else { unreachable!("it says server") };
     let variables = [
+        ("BASALT_CORES", &cores.to_string()[..]),
+        ("MINIO_BROWSER", "off"),
         ("MINIO_ROOT_USER", USER.0),
         ("MINIO_ROOT_PASSWORD", USER.1),
         ("MINIO_PROMETHEUS_AUTH_TYPE", "public"),
@@ -96,7 +100,7 @@ fn serve(address: SocketAddr, folder: &Path, cores: u16) {
     let environment = Environment::load(variables).expect("an environment");
     let settings = Settings::decide(server, &cli.global, &environment, folder).expect("settings");
     let config = start::prepare(settings).expect("blank directories");
-    start::serve_on(config, cores).expect("it serves");
+    start::serve(config).expect("it serves");
 }
 
 fn say(line: &str) {
@@ -105,23 +109,27 @@ fn say(line: &str) {
 
 fn measure(address: SocketAddr, cores: u16) {
     connect(address).ask(&request("PUT", "/bucket", b""));
+    let connections = CONNECTIONS.max(cores.into());
+    let dealt = owners::deal(&[vec![NodeIndex(0); 16]], NodeIndex(0), cores.into());
+    let owners = owners::cores_among(&dealt[0]).len() as u64;
     for (bytes, names, requests) in SIZES {
         let body = vec![b'x'; bytes];
         for (method, body) in [("PUT", &body[..]), ("GET", b"")] {
             let client = |number| Client::new(address, number, names, method, body);
-            let mut clients: Vec<Client> = (0..CONNECTIONS).map(client).collect();
+            let mut clients: Vec<Client> = (0..connections).map(client).collect();
             // The first time, connections take their buffers and names are new.
             all_ask(&mut clients, names);
             thread::sleep(REST);
             let before = (messages(address), Threads::now(), allocations());
             all_ask(&mut clients, requests);
-            let each = |count: u64| count as f64 / (CONNECTIONS * requests) as f64;
+            let each = |count: u64| count as f64 / (connections * requests) as f64;
             let allocations = each(allocations() - before.2);
-            let Spent { wake_ups, micros, drives_micros } = Threads::now().since(&before.1);
+            let Spent { wake_ups, micros, busiest_micros } =
+                Threads::now().since(&before.1, owners);
             let messages = each(messages(address) - before.0);
-            let [wake_ups, micros, drives] = [wake_ups, micros, drives_micros].map(each);
+            let [wake_ups, micros, busiest] = [wake_ups, micros, busiest_micros].map(each);
             say(&format!(
-                "| {cores} | {method} {} KiB | {allocations:.0} | {messages:.1} | {wake_ups:.1} | {micros:.0} | {drives:.0} |",
+                "| {cores} | {method} {} KiB | {allocations:.0} | {messages:.1} | {wake_ups:.1} | {micros:.0} | {busiest:.0} |",
                 bytes >> 10
             ));
         }

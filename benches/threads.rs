@@ -12,8 +12,8 @@ pub(crate) struct Threads(BTreeMap<PathBuf, [u64; 2]>);
 pub(crate) struct Spent {
     pub(crate) wake_ups: u64,
     pub(crate) micros: u64,
-    /// Of the processor that has the drives: the busiest core, and all threads that are no cores.
-    pub(crate) drives_micros: u64,
+    /// Of the busiest processor: its core, and an owner's share of the threads that are no cores.
+    pub(crate) busiest_micros: u64,
 }
 
 impl Threads {
@@ -27,7 +27,7 @@ impl Threads {
         )
     }
 
-    pub(crate) fn since(&self, earlier: &Self) -> Spent {
+    pub(crate) fn since(&self, earlier: &Self, owners: u64) -> Spent {
         let (mut spent, mut busiest) = (Spent::default(), 0);
         for (thread, [slept, ran]) in &self.0 {
             let Some([had_slept, had_run]) = earlier.0.get(thread) else { continue };
@@ -36,10 +36,10 @@ impl Threads {
             spent.micros += micros;
             match fs::read_to_string(thread.join("comm")).is_ok_and(|name| name.contains("core")) {
                 true => busiest = micros.max(busiest),
-                false => spent.drives_micros += micros,
+                false => spent.busiest_micros += micros / owners,
             }
         }
-        spent.drives_micros += busiest;
+        spent.busiest_micros += busiest;
         spent
     }
 }

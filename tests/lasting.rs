@@ -233,3 +233,50 @@ fn an_object_of_many_parts_follows_its_key() {
     });
     assert!(moved, "nothing had to move");
 }
+
+/// Each drive has a core of its own, and none of these serves a request while others change the map.
+#[test]
+fn the_owners_of_a_divided_set_replace_drives_and_all_read_from_the_new_ones() {
+    const SIZES: [usize; 2] = [100, 300_000];
+    for seed in 0..24 {
+        tell(seed, Setting { cores: 5, ..Setting::default() }, async move |story: &Story| {
+            for bytes in SIZES {
+                story.put(&bytes.to_string(), bytes).await.expect("all is well");
+            }
+            story.pass(5 * SECOND).await;
+            let mut places = story.machine.places[0].clone();
+            places.rotate_left(seed as usize % 4);
+            for pair in places.chunks(2) {
+                pair.iter().for_each(|place| place.empty());
+                story.pass(15 * SECOND).await;
+            }
+            for place in &places[..2] {
+                place.unplug();
+                for store in &story.shared.serving()[0].stores {
+                    for bytes in SIZES {
+                        let read = Story::read_on(store, &bytes.to_string(), 1, bytes).await;
+                        assert_eq!(read, Ok(()), "seed {seed}");
+                    }
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn a_drive_of_a_divided_set_gets_the_maps_that_it_missed_without_a_request() {
+    let setting = Setting { cores: 4, purge_pause: None, ..Setting::default() };
+    tell(1, setting, async |story: &Story| {
+        let (places, node) = (&story.machine.places[0], story.shared.serving()[0].clone());
+        let map_at = |at| node.hosts[&(SetIndex(0), DriveIndex(at))].1.map().expect("it is open");
+        story.pass(5 * SECOND).await;
+        let before = map_at(3);
+        places[3].unplug();
+        places[1].exchange();
+        story.pass(30 * SECOND).await;
+        assert_ne!(map_at(1), before);
+        places[3].plug_in();
+        story.pass(10 * SECOND).await;
+        assert_eq!(map_at(3), map_at(1));
+    });
+}

@@ -185,7 +185,6 @@ impl CoreMailbox {
         while let Some((first, _)) = requests.first() {
             let owner = owners[usize::from(first.0)];
             let is_its = |(drive, _): &(DriveIndex, Request)| owners[usize::from(drive.0)] == owner;
-            // Those of a node have one owner in each set.
             let now = match requests.iter().all(is_its) {
                 true => std::mem::take(&mut requests),
                 false => requests.extract_if(.., |one| is_its(one)).collect(),

@@ -56,6 +56,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("API_CORS_ALLOW_ORIGIN", "origins that browsers may ask from, as https://*.example.com: *"),
     ("API_STALE_UPLOADS_EXPIRY", "how long a multipart upload may rest: 24h"),
     ("API_STALE_UPLOADS_CLEANUP_INTERVAL", "how often it is looked for those: 6h"),
+    ("CORES", "how many the node runs: one on each processor that it may use"),
     ("MEMORY", "what the node takes, as 16GiB: half of the machine's"),
     ("SCRUB_BANDWIDTH", "MiB per second that are read of each drive to verify it, at most: 16"),
     ("SCRUB_PASS", "how long it takes to verify everything on a drive, at least: 7d"),

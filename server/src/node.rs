@@ -28,7 +28,7 @@ pub(crate) mod nodes;
 mod notice;
 pub mod orphans;
 pub(crate) mod overview;
-mod owners;
+pub mod owners;
 mod peering;
 pub(crate) mod places;
 mod process;
@@ -86,6 +86,7 @@ use nodes::Nodes;
 use overview::{Look, Overview};
 use places::Places;
 use services::{CoreServer, NodePeers, for_peers, forward, peers, serve_s3};
+use silence::Silences;
 use stopping::{Stop, Stopping};
 use witness::Witness;
 
@@ -144,6 +145,12 @@ pub struct NodeConfig {
     pub adjustable: Adjustable,
 }
 
+impl NodeConfig {
+    fn this(&self) -> NodeIndex {
+        self.cluster.as_ref().map_or(NodeIndex(0), |cluster| cluster.this)
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum StartFailure {
     #[error(transparent)]
@@ -182,7 +189,8 @@ pub fn run(
         Some(Inlets { envelopes, stop, words, looks, clients, peers })
     });
     let shared = Arc::new(Shared {
-        owners: owners::of(&config.sets, cores),
+        owners: owners::deal(&forming::nodes(&config, config.this()), config.this(), cores.into()),
+        silences: Silences::default(),
         outbox,
         stops,
         words,
@@ -204,11 +212,12 @@ pub fn run(
     Ok(ending.ended())
 }
 
-/// What the cores are given at the start. Only the queues are used afterwards.
+/// What the cores are given at the start. On the way of a request only the queues are used.
 struct Shared {
     config: NodeConfig,
     plan: Plan,
     owners: Owners,
+    silences: Silences,
     outbox: Outbox<Envelope>,
     stops: Outbox<Stop>,
     words: Outbox<Word>,

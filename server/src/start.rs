@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use basalt_engine::Error;
-use basalt_engine::runtime::{Options, StartError};
+use basalt_engine::runtime::StartError;
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::handshake::Versions;
 use sha2::{Digest, Sha256};
 
 use crate::cluster::{Cluster, peer_key, topology_hash};
 use crate::config::{ServerConfig, Settings};
+use crate::cores;
 use crate::node::drives::{self, Drive};
 use crate::node::formation::{Occasion, Refusal as FormationRefusal};
 use crate::node::{self, Ended, NodeConfig, Seat, StartFailure};
@@ -95,11 +96,7 @@ pub fn seats(topology: &Topology, this: NodeIndex, drives: Vec<Drive>) -> Vec<Ve
 
 /// Serves until it is told to stop.
 pub fn serve(config: ServerConfig) -> Result<Ended, Refusal> {
-    serve_on(config, Options::for_this_machine(0).cores)
-}
-
-/// As [`serve`], with so many cores, which share the processors if there are fewer.
-pub fn serve_on(config: ServerConfig, cores: u16) -> Result<Ended, Refusal> {
+    let cores = cores::wanted(&config.environment)?;
     let here = config.sets.iter().flatten().filter(|seat| matches!(seat, Seat::Here(_)));
     let memory = memory::Budget::of(memory::given(&config.environment)?, cores, here.count())?;
     if memory.cores < cores {

@@ -1,7 +1,6 @@
 //! One life of a simulated node: hosts, stores and what runs in the background, joined as the server
 //! joins them.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,6 +10,7 @@ use basalt_engine::request::SetMap;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimRuntime, WallSkew};
 use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
+use basalt_net::cores::{Owner, Owners};
 use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
 use basalt_net::reach::Reach;
@@ -20,7 +20,7 @@ use basalt_server::node::growth;
 use basalt_server::node::host::{Host, Sizes};
 use basalt_server::node::silence::Silences;
 use basalt_server::node::upkeep::{self, Seats, UploadRest};
-use basalt_server::node::{orphans, purge, upgrade};
+use basalt_server::node::{orphans, owners, purge, upgrade};
 use basalt_server::object::{ClassParity, Deployment, Store};
 
 use super::fleet::Process;
@@ -141,9 +141,12 @@ impl Node {
         let plan = start::agree(machine, number, &process).await?;
         let cores: Vec<SimRuntime> = (0..machine.cores).map(|_| group.subgroup()).collect();
         cores.iter().for_each(|core| core.set_wall(machine.skews[number]));
+        let nodes = |set| machine.wires.fleet.seats.of_set(SetIndex(set as u16));
+        let nodes: Vec<_> = (0..machine.places.len()).map(nodes).collect();
+        let owners = owners::deal(&nodes, NodeIndex(number as u16), cores.len());
         let mut hosts = BTreeMap::new();
         for (set, position) in machine.seats_of(number) {
-            let owner = cores[usize::from(set.0) % cores.len()].clone();
+            let owner = cores[core_of(&owners, set, position)].clone();
             let host = host(machine, &plan, &owner, set, position);
             hosts.insert((set, position), (owner, host));
         }
@@ -179,15 +182,21 @@ impl Node {
         };
         let stores: Vec<SimStore> = cores.iter().map(store).collect();
         let node = Self { number, cores, stores, hosts };
-        node.keep_up(machine);
+        node.keep_up(machine, &owners);
         Ok(node)
     }
 
-    fn keep_up(&self, machine: &Machine) {
+    fn keep_up(&self, machine: &Machine, owners: &Owners) {
         let mut sets: Vec<SetIndex> = self.hosts.keys().map(|(set, _)| *set).collect();
         sets.dedup();
         for set in sets {
-            let core = usize::from(set.0) % self.cores.len();
+            let cores = owners::cores_among(&owners[usize::from(set.0)]);
+            if cores.len() > 1 {
+                for store in cores.iter().map(|core| &self.stores[usize::from(core.0)]) {
+                    store.runtime().spawn(upkeep::follow_map_forever(store.for_records(), set));
+                }
+            }
+            let core = usize::from(cores[0].0);
             let nodes = machine.wires.fleet.seats.of_set(set);
             let seats = Seats::new(nodes, NodeIndex(self.number as u16));
             let (core, store) = (&self.cores[core], self.stores[core].for_records());
@@ -216,16 +225,21 @@ impl Node {
                 growth::grow_forever(store, set, seats).await;
             });
         }
-        let silences: Vec<Rc<RefCell<Silences>>> =
-            self.cores.iter().map(|_| Rc::default()).collect();
-        for ((set, _), (owner, host)) in self.hosts.iter() {
-            let silences = silences[usize::from(set.0) % self.cores.len()].clone();
-            let store = self.stores[usize::from(set.0) % self.cores.len()].for_records();
-            owner.spawn(host.clone().watch(store.clone(), MOUNTS_COME_LATE, silences));
+        let silences = Silences::default();
+        for ((set, position), (owner, host)) in self.hosts.iter() {
+            let store = self.stores[core_of(owners, *set, *position)].for_records();
+            owner.spawn(host.clone().watch(store.clone(), MOUNTS_COME_LATE, silences.clone()));
             if machine.mends {
                 owner.spawn(host.clone().scrub_forever(store, || Some(PACE)));
             }
         }
+    }
+}
+
+fn core_of(owners: &Owners, set: SetIndex, position: DriveIndex) -> usize {
+    match owners[usize::from(set.0)][usize::from(position.0)] {
+        Owner::Core(core) => core.0.into(),
+        Owner::Node(_) => unreachable!("a node hosts its own drives"),
     }
 }
 

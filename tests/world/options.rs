@@ -60,7 +60,7 @@ impl Options {
             sets: if drives <= 6 && prng.below(6) == 0 { 2 } else { 1 },
             drives,
             parity,
-            cores: 1 + prng.index(3),
+            cores: 1 + prng.index(4),
             workload: draw_workload(prng),
             faults,
             strikes: 1 + prng.index(6),
@@ -99,7 +99,7 @@ impl Options {
         ][prng.index(11)];
         (options.drives, options.parity) = (drives, parity);
         options.sets = if drives <= 6 && prng.below(4) == 0 { 2 } else { 1 };
-        options.cores = 1 + prng.index(2);
+        options.cores = [1, 1, 2, 3][prng.index(4)];
         if !quiet {
             let chance = [300_000, 600_000][prng.index(2)];
             let more = Fault::OF_CLUSTERS.into_iter().filter(|_| prng.chance(chance));

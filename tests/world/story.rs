@@ -181,7 +181,17 @@ impl Story {
     /// Reads an object that was written in `parts` parts of `bytes` bytes each. What is wrong with it, if anything
     /// is.
     pub async fn read(&self, key: &str, parts: u32, bytes: usize) -> Result<(), String> {
-        let (store, key) = (self.store(), Bytes::copy_from_slice(key.as_bytes()));
+        Self::read_on(&self.store(), key, parts, bytes).await
+    }
+
+    /// As [`Self::read`], on any core.
+    pub async fn read_on(
+        store: &SimStore,
+        key: &str,
+        parts: u32,
+        bytes: usize,
+    ) -> Result<(), String> {
+        let key = Bytes::copy_from_slice(key.as_bytes());
         let whole =
             |info: &basalt_server::object::ObjectInfo| Some(Span { start: 0, end: info.size });
         let got = store.get(BUCKET, &key, None, whole).await;

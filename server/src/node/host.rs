@@ -264,21 +264,21 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         !drive.is_in_its_map(self.position)
     }
 
-    /// Looks after the place for as long as the core runs, whose drives share `silences`. `patience`: for how
+    /// Looks after the place for as long as the core runs. `silences` are the node's. `patience`: for how
     /// long after a start an empty place may be that of a drive that is mounted late, and a damaged drive may
     /// only be read wrong.
     pub async fn watch<M: Mailbox>(
         self: Rc<Self>,
         store: Store<M, R>,
         patience: Duration,
-        silences: Rc<RefCell<Silences>>,
+        silences: Silences,
     ) {
         loop {
             self.runtime.sleep(LOOK_INTERVAL).await;
             match self.drive() {
                 Some(drive) => self.watch_open(&drive, &store, patience, &silences).await,
                 None => {
-                    silences.borrow_mut().leave(self.seat());
+                    silences.leave(self.seat());
                     self.watch_down(&store, patience).await;
                 }
             }
@@ -294,7 +294,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store<M, R>,
         patience: Duration,
-        silences: &RefCell<Silences>,
+        silences: &Silences,
     ) {
         self.warn_earlier_releases(drive);
         match self.probe(drive, silences).await {
@@ -306,7 +306,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             }
             Ok(()) => self.help_into_the_set(drive, store),
             Err(reason) => {
-                silences.borrow_mut().leave(self.seat());
+                silences.leave(self.seat());
                 self.fence(drive, &reason);
             }
         }
@@ -316,14 +316,14 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     async fn probe(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        silences: &RefCell<Silences>,
+        silences: &Silences,
     ) -> Result<(), String> {
         let mut probe = std::pin::pin!(drive.probe());
         loop {
             let slept = self.runtime.now();
             let nap = std::pin::pin!(self.runtime.sleep(NAP));
             if let Either::Left((probed, _)) = select(probe.as_mut(), nap).await {
-                let silent = silences.borrow_mut().ended(self.seat());
+                let silent = silences.ended(self.seat());
                 if let Some(silent) = silent.filter(|_| probed.is_ok()) {
                     tracing::warn!(
                         drive = self.bay.name(),
@@ -334,11 +334,11 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 }
                 return probed.map_err(|error| error.to_string());
             }
-            if silences.borrow_mut().goes_on(self.seat(), self.runtime.now().since(slept)) {
+            if silences.goes_on(self.seat(), self.runtime.now().since(slept)) {
                 break;
             }
         }
-        silences.borrow_mut().leave(self.seat());
+        silences.leave(self.seat());
         self.wait_out(drive, probe).await
     }
 

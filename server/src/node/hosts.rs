@@ -1,4 +1,6 @@
 //! The drives that one core owns: opened side by side, served, and kept up in the background.
+//!
+//! Invariant: what is done for a whole set is done by one core of a node, the first of its owners.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,12 +12,12 @@ use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::cores::{CoreMailbox, Owner, Serve, Served};
-use basalt_net::node::NodeIndex;
 use futures_util::future::join_all;
 
 use super::bay::LocalBay;
 use super::formation::{Plan, Step};
 use super::host::{Host, Sizes};
+use super::owners::cores_among;
 use super::{
     NodeConfig, NodePeers, Shared, forming, growth, orphans, purge, upgrade, upkeep, vacancy,
 };
@@ -97,11 +99,18 @@ pub(super) fn keep_up(
     adjusted: &Adjusted,
 ) {
     let config = &shared.config;
-    let here = config.cluster.as_ref().map_or(NodeIndex(0), |cluster| cluster.this);
+    let here = config.this();
     let nodes = forming::nodes(config, here);
     let mut sets: Vec<SetIndex> = hosts.keys().map(|(set, _)| *set).collect();
     sets.dedup();
     for set in sets {
+        let owners = cores_among(&shared.owners[usize::from(set.0)]);
+        if owners.len() > 1 {
+            runtime.spawn(upkeep::follow_map_forever(store.clone(), set));
+        }
+        if owners[0] != runtime.core() {
+            continue;
+        }
         let seats = upkeep::Seats::new(nodes[usize::from(set.0)].clone(), here);
         let (peers, reach) = (peers.cloned(), shared.reach.clone());
         let all_speak = move |version| peers.as_ref().is_none_or(|peers| peers.all_speak(version));
@@ -117,9 +126,8 @@ pub(super) fn keep_up(
         let rest = move || adjusted.borrow().upload_rest;
         runtime.spawn(upkeep::sweep_uploads_forever(store.clone(), set, seats, rest));
     }
-    let silences = Rc::default();
     for host in hosts.values() {
-        let silences = Rc::clone(&silences);
+        let silences = shared.silences.clone();
         runtime.spawn(host.clone().watch(store.clone(), vacancy::MOUNTS_COME_LATE, silences));
         let adjusted = Rc::clone(adjusted);
         let pace = move || adjusted.borrow().scrub;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_engine::request::{DriveStatus, Member, Reply, Request};
+use basalt_engine::request::{DriveStatus, Member, Reply, Request, SetMap};
 use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::{Clock, Runtime};
@@ -222,8 +222,7 @@ impl SetState {
         places: &Places,
         set: SetIndex,
     ) -> Self {
-        let map = store.map(set);
-        let positions = (0..map.drive_count() as u8).map(DriveIndex);
+        let positions = (0..store.mailbox().drive_count(set) as u8).map(DriveIndex);
         let requests = positions.map(|drive| (drive, Request::Status)).collect();
         // A node that is silent right now may speak, and its drives answer, before the second is over.
         let mut replies = store.mailbox().insist(set, requests);
@@ -240,16 +239,25 @@ impl SetState {
             select(collecting, limit).await;
         }
         let parity = usize::from(places.parity(usize::from(set.0)).standard);
-        Self::new(set, parity, map.drives, answered)
+        Self::new(set, parity, &store.map(set), answered)
     }
 
+    /// `known` is the map of the core that looks, which may not have had to do with the set for long.
     pub(crate) fn new(
         set: SetIndex,
         parity: usize,
-        members: Vec<Member>,
+        known: &SetMap,
         mut answered: Vec<(DriveIndex, DriveStatus)>,
     ) -> Self {
         answered.sort_by_key(|(drive, _)| *drive);
+        let told = answered.iter().map(|(_, status)| &status.map);
+        let maps = told.filter(|map| map.drive_count() == known.drive_count()).chain([known]);
+        let mut members = maps.max_by_key(|map| map.epoch).expect("one is known").drives.clone();
+        for (position, status) in &answered {
+            // A drive that is about to join does not have the vote of the one before it.
+            let member = &mut members[usize::from(position.0)];
+            member.voting &= member.drive == status.drive;
+        }
         let votes = |drive: &DriveIndex| members[usize::from(drive.0)].voting;
         let voting = answered.iter().filter(|(drive, _)| votes(drive)).count();
         Self {
@@ -266,7 +274,6 @@ impl SetState {
 
 #[cfg(test)]
 pub(crate) mod testing {
-    use basalt_engine::request::SetMap;
     use basalt_engine::seam::WallMs;
     use basalt_engine::units::{DriveId, Epoch};
 
@@ -297,7 +304,7 @@ pub(crate) mod testing {
         };
         let answered = answering.iter().map(status).collect();
         let parity = usize::from(drives / 2);
-        let mut set = SetState::new(SetIndex(number), parity, members.clone(), answered);
+        let mut set = SetState::new(SetIndex(number), parity, &map, answered);
         set.works = progress::look(Works::new(), &set, Duration::ZERO, WallMs(0));
         set
     }
@@ -305,6 +312,8 @@ pub(crate) mod testing {
 
 #[cfg(test)]
 mod tests {
+    use basalt_engine::units::{DriveId, Epoch};
+
     use super::super::places::testing::places;
     use super::testing::set;
     use super::*;
@@ -326,6 +335,16 @@ mod tests {
         let sets = [set(0, 4, &[1, 2, 3], &[])];
         assert!(is_good(&sets, 4, Health::ClusterWithoutNode), "its drive is away already");
         assert!(!is_good(&[], 4, Health::ClusterWithoutNode), "nothing is known yet");
+    }
+
+    #[test]
+    fn a_drive_that_is_being_filled_is_seen_by_a_core_that_has_not_heard_of_it() {
+        let mut whole = set(0, 4, &[0, 1, 2, 3], &[]);
+        let known = SetMap { epoch: Epoch(2), generation: 0, drives: whole.members };
+        let healing = |answered| SetState::new(SetIndex(0), 2, &known, answered).healing();
+        assert_eq!(healing(set(0, 4, &[0, 1, 2, 3], &[1, 2]).drives), 2);
+        whole.drives[3].1.drive = DriveId(77);
+        assert_eq!(healing(whole.drives), 1, "it is in no map yet");
     }
 
     #[test]

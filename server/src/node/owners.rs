@@ -1,16 +1,89 @@
 //! Which core owns which drive, from start to stop.
+//!
+//! A round of a request costs a message for each owner that it asks, and a set does no more than its busiest owner. So
+//! sets get cores of their own first, and are divided only where cores are left.
 
 use basalt_engine::runtime::CoreId;
 use basalt_net::cores::{Owner, Owners};
+use basalt_net::node::NodeIndex;
 
-use super::Seat;
+/// With fewer cores no set is divided: one for its drives leaves the other enough to do for connections.
+const DIVIDING_CORES_MIN: usize = 3;
 
-/// All drives that a set has here on one core; the sets in turn.
-pub(super) fn of(sets: &[Vec<Seat>], cores: u16) -> Owners {
-    let owner = |set: usize, seat: &Seat| match seat {
-        Seat::Here(_) => Owner::Core(CoreId((set % usize::from(cores)) as u16)),
-        Seat::There(node) => Owner::Node(*node),
+/// The owners on the node `this`, which has so many cores. `sets` has the node of each seat.
+pub fn deal(sets: &[Vec<NodeIndex>], this: NodeIndex, cores: usize) -> Owners {
+    let here = |seats: &Vec<NodeIndex>| seats.iter().filter(|node| **node == this).count();
+    let all_here = sets.iter().map(here).sum::<usize>().max(1);
+    let (mut owners, mut first) = (Owners::new(), 0);
+    for seats in sets {
+        let drives = here(seats);
+        let count = match drives {
+            0 => 0,
+            _ if cores < DIVIDING_CORES_MIN => 1,
+            _ => (cores * drives / all_here).clamp(1, drives),
+        };
+        // Neighbours share a core: a read asks drives that follow each other.
+        let mut own = (0..drives).map(|drive| (first + drive * count / drives) % cores);
+        let owner = |node: &NodeIndex| match *node == this {
+            true => Owner::Core(CoreId(own.next().expect("they were counted") as u16)),
+            false => Owner::Node(*node),
+        };
+        owners.push(seats.iter().map(owner).collect());
+        first += count;
+    }
+    owners
+}
+
+/// The cores among the `owners` of a set, by their first drives. The first one does what is done once on a node.
+pub fn cores_among(owners: &[Owner]) -> Vec<CoreId> {
+    let core = |owner: &Owner| match owner {
+        Owner::Core(core) => Some(*core),
+        Owner::Node(_) => None,
     };
-    let sets = sets.iter().enumerate();
-    sets.map(|(set, seats)| seats.iter().map(|seat| owner(set, seat)).collect()).collect()
+    let mut cores: Vec<CoreId> = owners.iter().filter_map(core).collect();
+    cores.dedup();
+    cores
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each word is a set, with the core of each drive; a dot is a drive of another node.
+    fn check(cores: usize, expected: &str) {
+        let node = |seat| NodeIndex((seat == '.').into());
+        let sets: Vec<Vec<_>> =
+            expected.split(' ').map(|set| set.chars().map(node).collect()).collect();
+        let shown = |owner: &Owner| match owner {
+            Owner::Core(core) => format!("{:x}", core.0),
+            Owner::Node(_) => ".".to_owned(),
+        };
+        let dealt: Vec<String> = deal(&sets, NodeIndex(0), cores)
+            .iter()
+            .map(|set| set.iter().map(shown).collect())
+            .collect();
+        assert_eq!(dealt.join(" "), expected, "on {cores} cores");
+    }
+
+    #[test]
+    fn sets_stay_whole_where_cores_are_few() {
+        check(1, "0000 0000");
+        check(2, "0000000000000000");
+        check(3, "0000 1111 2222 0000");
+    }
+
+    #[test]
+    fn cores_that_are_left_share_a_set() {
+        check(4, "0000111122223333");
+        check(4, "000111 222333");
+        check(64, "0123456789ab");
+        check(6, "00112 334 5");
+    }
+
+    #[test]
+    fn drives_of_other_nodes_take_no_core() {
+        check(2, "00.. .... ..11");
+        check(8, ".0.1.2.3 ....");
+        check(8, "....");
+    }
 }

@@ -51,7 +51,7 @@ pub(crate) struct PoolPlace {
 
 impl Places {
     pub(super) fn new(config: &NodeConfig) -> Self {
-        let this = config.cluster.as_ref().map_or(NodeIndex(0), |cluster| cluster.this);
+        let this = config.this();
         let (nodes, urls) = match &config.cluster {
             None => (vec![NodePlace::alone(config)], Vec::new()),
             Some(cluster) => {

@@ -4,12 +4,13 @@
 //! than what it was to take: the core stood still, and an answer that had come could not be taken. So a
 //! drive is silent for as long only as somebody listened.
 //!
-//! Silence is compared with what the other drives of the core needed. Where most of them are as silent, they
-//! share something that is busy, or gone: a volume, a controller, the machine. To fence all of them would help
-//! nobody, and to open them anew would cost more than the wait; so they are given [`PATIENCE_MAX`]. So is a
-//! drive that has no others beside it.
+//! Silence is compared with what the other drives of the set needed on this node, or all others where it has none. Where
+//! most of them are as silent, they share something that is busy, or gone: a volume, a controller, the machine. To fence
+//! all of them would help nobody, and to open them anew would cost more than the wait; so they are given
+//! [`PATIENCE_MAX`]. So is the only drive of a node.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
@@ -33,11 +34,11 @@ pub async fn listen(clock: &impl Clock, naps: u32) {
 
 pub type Seat = (SetIndex, DriveIndex);
 
-/// How long the drives that one core owns take to answer.
-#[derive(Default, Debug)]
-pub struct Silences {
-    drives: BTreeMap<Seat, Silence>,
-}
+/// How long the drives of a node take to answer. Its cores share it; each drive takes the lock once a second, or a nap.
+#[derive(Clone, Default, Debug)]
+pub struct Silences(Arc<Mutex<Drives>>);
+
+type Drives = BTreeMap<Seat, Silence>;
 
 #[derive(Clone, Copy, Default, Debug)]
 struct Silence {
@@ -55,35 +56,43 @@ impl Silence {
 
 impl Silences {
     /// The drive has not answered within another nap, which took so long. Says whether it is dead.
-    pub fn goes_on(&mut self, seat: Seat, napped: Duration) -> bool {
-        let silence = self.drives.entry(seat).or_default();
+    pub fn goes_on(&self, seat: Seat, napped: Duration) -> bool {
+        let mut drives = self.drives();
+        let silence = drives.entry(seat).or_default();
         silence.present += napped.min(NAP);
         let present = silence.present;
-        present >= self.patience(seat)
+        present >= patience(&drives, seat)
     }
 
     /// The drive has answered. Says for how long it was silent, if that was so long that it might have been
     /// taken for dead.
-    pub fn ended(&mut self, seat: Seat) -> Option<Duration> {
-        let silence = self.drives.entry(seat).or_default();
+    pub fn ended(&self, seat: Seat) -> Option<Duration> {
+        let mut drives = self.drives();
+        let silence = drives.entry(seat).or_default();
         silence.last = std::mem::take(&mut silence.present);
         (silence.last >= PATIENCE).then_some(silence.last)
     }
 
     /// The drive is not used any more.
-    pub fn leave(&mut self, seat: Seat) {
-        self.drives.remove(&seat);
+    pub fn leave(&self, seat: Seat) {
+        self.drives().remove(&seat);
     }
 
-    /// How long this drive may be silent.
-    fn patience(&self, seat: Seat) -> Duration {
-        let others = self.drives.iter().filter(|(other, _)| **other != seat);
-        let mut others: Vec<Duration> = others.map(|(_, silence)| silence.longest()).collect();
-        others.sort_unstable();
-        match others.len().checked_sub(1) {
-            Some(last) => (others[last / 2] * FACTOR).clamp(PATIENCE, PATIENCE_MAX),
-            None => PATIENCE_MAX,
-        }
+    fn drives(&self) -> MutexGuard<'_, Drives> {
+        self.0.lock().expect("no core panicked here")
+    }
+}
+
+/// How long the drive at `seat` may be silent.
+fn patience(drives: &Drives, seat: Seat) -> Duration {
+    let others = drives.iter().filter(|(other, _)| **other != seat);
+    let is_alone = others.clone().all(|((set, _), _)| *set != seat.0);
+    let others = others.filter(|((set, _), _)| is_alone || *set == seat.0);
+    let mut others: Vec<Duration> = others.map(|(_, silence)| silence.longest()).collect();
+    others.sort_unstable();
+    match others.len().checked_sub(1) {
+        Some(last) => (others[last / 2] * FACTOR).clamp(PATIENCE, PATIENCE_MAX),
+        None => PATIENCE_MAX,
     }
 }
 
@@ -97,13 +106,13 @@ mod tests {
 
     /// Drives that have all answered at once.
     fn well(drives: u8) -> Silences {
-        let mut silences = Silences::default();
+        let silences = Silences::default();
         (0..drives).for_each(|drive| assert_eq!(silences.ended(seat(drive)), None));
         silences
     }
 
     /// For how long these drives are silent, nap by nap, until the first of them is dead.
-    fn until_dead(silences: &mut Silences, silent: &[u8]) -> Duration {
+    fn until_dead(silences: &Silences, silent: &[u8]) -> Duration {
         for naps in 1.. {
             let dead = silent.iter().filter(|drive| silences.goes_on(seat(**drive), NAP));
             if dead.count() > 0 {
@@ -116,21 +125,30 @@ mod tests {
     #[test]
     fn a_drive_that_alone_is_silent_is_soon_dead() {
         for drives in 2..=16 {
-            assert_eq!(until_dead(&mut well(drives), &[1]), PATIENCE, "{drives} drives");
+            assert_eq!(until_dead(&well(drives), &[1]), PATIENCE, "{drives} drives");
         }
-        assert_eq!(until_dead(&mut well(4), &[1, 3]), PATIENCE);
+        assert_eq!(until_dead(&well(4), &[1, 3]), PATIENCE);
     }
 
     #[test]
     fn drives_that_are_silent_together_are_waited_for() {
-        assert_eq!(until_dead(&mut well(4), &[0, 1, 2, 3]), PATIENCE_MAX);
-        assert_eq!(until_dead(&mut well(4), &[0, 1, 2]), PATIENCE_MAX);
-        assert_eq!(until_dead(&mut well(1), &[0]), PATIENCE_MAX, "nothing tells what it shares");
+        assert_eq!(until_dead(&well(4), &[0, 1, 2, 3]), PATIENCE_MAX);
+        assert_eq!(until_dead(&well(4), &[0, 1, 2]), PATIENCE_MAX);
+        assert_eq!(until_dead(&well(1), &[0]), PATIENCE_MAX, "nothing tells what it shares");
+    }
+
+    #[test]
+    fn other_sets_count_only_for_a_drive_that_has_none_of_its_own_beside_it() {
+        for (silent, patience) in [(&[0][..], PATIENCE), (&[0, 1, 2], PATIENCE_MAX)] {
+            let silences = well(silent.len() as u8);
+            (0..8).for_each(|at| assert_eq!(silences.ended((SetIndex(1), DriveIndex(at))), None));
+            assert_eq!(until_dead(&silences, silent), patience);
+        }
     }
 
     #[test]
     fn who_answers_first_after_a_common_silence_condemns_nobody() {
-        let mut silences = well(4);
+        let silences = well(4);
         for _ in 0..40 {
             (0..4).for_each(|drive| assert!(!silences.goes_on(seat(drive), NAP)));
         }
@@ -147,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_core_that_stood_still_has_not_listened() {
-        let mut silences = well(4);
+        let silences = well(4);
         let still = Duration::from_secs(20);
         for _ in 1..PATIENCE.as_millis() / NAP.as_millis() {
             assert!(!silences.goes_on(seat(2), still), "an answer may have come meanwhile");
@@ -157,8 +175,8 @@ mod tests {
 
     #[test]
     fn who_has_left_is_no_company() {
-        let mut silences = well(2);
+        let silences = well(2);
         silences.leave(seat(1));
-        assert_eq!(until_dead(&mut silences, &[0]), PATIENCE_MAX);
+        assert_eq!(until_dead(&silences, &[0]), PATIENCE_MAX);
     }
 }

@@ -1,4 +1,4 @@
-//! What the owner core of a node's seats in a set does in the background: settle what is unsettled, sweep
+//! What the first owner of a node's seats in a set does in the background: settle what is unsettled, sweep
 //! uploads that nobody ends and parts of objects that are gone, bring back blank drives; [`super::orphans`] has what
 //! operations left behind. Progress goes to the log.
 //!
@@ -97,6 +97,18 @@ pub async fn settle_forever<M: Mailbox, R: Runtime>(
         let look = upkeep.look().await;
         let in_vain = look.full > 0 && look.settled == 0;
         rest = if in_vain { (2 * rest).min(LOOK_INTERVAL_MAX) } else { LOOK_INTERVAL };
+    }
+}
+
+/// For each owner of a set that has several here, for as long as its core runs. Its hosts go by the map that the core
+/// knows, which may serve no request: it asks the drives in turn. And what its compares find to be lost is known to it alone.
+pub async fn follow_map_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex) {
+    for drive in (0..store.mailbox().drive_count(set) as u8).map(DriveIndex).cycle() {
+        store.runtime().sleep(LOOK_INTERVAL).await;
+        store.fetch_map(set, drive).await;
+        if let Err(error) = store.fence_writers_of_the_lost(set).await {
+            tracing::debug!(set = set.0, %error, "map not renewed yet");
+        }
     }
 }
 

@@ -106,6 +106,12 @@ impl Launch {
         Ok(Self { authority: Some(authority), ..self })
     }
 
+    /// A server with so many cores that they divide a set, however few processors there are.
+    pub(crate) fn divided(mut self) -> Self {
+        self.environment.push(("BASALT_CORES", "4".to_owned()));
+        self
+    }
+
     pub(crate) fn endpoint(&self) -> String {
         let scheme = if self.authority.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", self.address)

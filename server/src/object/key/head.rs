@@ -276,9 +276,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         digests
     }
 
-    /// Learns the map that `drive` has installed. It has answered a moment ago: should its node be away by now, that
-    /// is worth a wait.
-    pub(in crate::object) async fn fetch_map(&self, set: SetIndex, drive: DriveIndex) {
+    /// Learns the map that `drive` has installed. Should its node be away just now, that is worth a wait.
+    pub(crate) async fn fetch_map(&self, set: SetIndex, drive: DriveIndex) {
         let mut replies = self.mailbox().insist(set, vec![(drive, Request::Status)]);
         let deadline = self.runtime().now().plus(STEP_DEADLINE);
         if let Some((_, Reply::Status(status))) = self.next_before(&mut replies, deadline).await {

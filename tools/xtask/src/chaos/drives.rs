@@ -88,7 +88,7 @@ impl Siege<'_> {
         name: &str,
         verdict: &mut Verdict,
     ) -> Result<()> {
-        let launch = &Launch::new(program, folder, layout)?;
+        let launch = &Launch::new(program, folder, layout)?.divided();
         let (settled, live) = (Register::new(seed, SETTLED_KEYS), Register::new(!seed, LIVE_KEYS));
         let complaints = &Complaints::default();
         let mut order: Vec<usize> = (0..layout.drives).collect();

@@ -111,6 +111,7 @@ pub(crate) fn run(
         let mut fleet = Fleet::new(program, folder, SHAPE, Ground::prepare(SHAPE.nodes)?)?;
         // The slow drive alone has a file system of its own.
         fleet.launches[SLOW.0].environment.push(("BASALT_CONFIRM", "mounts".to_owned()));
+        fleet.launches[1] = fleet.launches[1].clone().divided();
         let ways = fleet.launches.clone();
         let field =
             Field { ways: &ways, bucket: BUCKET, register: &register, complaints: &complaints };

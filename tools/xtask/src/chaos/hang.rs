@@ -43,7 +43,7 @@ pub(crate) fn run(program: &Path, folder: &Path, seed: u64, short: bool) -> Verd
             continue;
         }
         let folder = folder.join(make[0]);
-        let launch = match Launch::new(program, &folder, Layout::FOUR) {
+        let launch = match Launch::new(program, &folder, Layout::FOUR).map(Launch::divided) {
             Ok(launch) => launch,
             Err(error) => {
                 verdict.check(&format!("a drive on {name} hangs"), Err(error));
