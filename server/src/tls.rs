@@ -17,7 +17,6 @@ use std::time::SystemTime;
 use pair::Pair;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -82,7 +81,7 @@ impl Certificates {
     }
 
     pub fn load(&self) -> Result<Arc<ServerConfig>, Unusable> {
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(provider());
         let mut pairs = vec![Pair::load(&self.directory, &provider)?];
         for directory in self.subdirectories()? {
             pairs.push(Pair::load(&directory, &provider)?);
@@ -158,7 +157,7 @@ impl Authorities {
 
     /// For connections that ask for `protocol` by ALPN.
     pub fn load(&self, protocol: &[u8]) -> Result<Arc<ClientConfig>, Unusable> {
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(provider());
         let mut roots = RootCertStore::empty();
         let mut known = Vec::new();
         // What cannot be read of the machine's own is for the other sources to make up for.
@@ -192,7 +191,7 @@ impl Authorities {
 /// For connections to whoever answers, where an operator wants that: whoever is on the way can read and change what is
 /// said.
 pub fn trusting_anybody() -> Result<Arc<ClientConfig>, rustls::Error> {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(provider());
     let versions = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?;
     let verifier = Arc::new(Anybody(provider));
@@ -306,6 +305,18 @@ impl ResolvesServerCert for ByName {
     }
 }
 
+/// AWS-LC, whose AES takes one block at a time where there is no AVX-512. Zen 3 and Alder Lake can take two: they get
+/// the same ciphers from ring.
+fn provider() -> CryptoProvider {
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("vaes") && !is_x86_feature_detected!("avx512f") {
+        let cipher_suites = rustls::crypto::ring::DEFAULT_CIPHER_SUITES.to_vec();
+        return CryptoProvider { cipher_suites, ..provider };
+    }
+    provider
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -336,7 +347,7 @@ mod tests {
         write_pair(&place.path().join("s3.example.com"), "*.example.com");
         fs::create_dir(place.path().join(AUTHORITIES)).expect("made");
         certificates.load().expect("both are good");
-        let provider = default_provider();
+        let provider = provider();
         let pair = Pair::load(&place.path().join("s3.example.com"), &provider).expect("good");
         let covers = |name| pair.covers(&ServerName::try_from(name).expect("a name"));
         assert!(covers("data.example.com") && !covers("localhost"));

@@ -232,8 +232,12 @@ fn ask_securely(
     use std::io::{Read, Write};
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.clone()).expect("a certificate");
-    let config =
-        rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    let config = rustls::ClientConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()
+        .expect("versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     let name = "localhost".try_into().expect("a name");
     let connection = rustls::ClientConnection::new(config.into(), name).expect("made");
     let socket = std::net::TcpStream::connect(address)?;
