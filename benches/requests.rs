@@ -19,6 +19,7 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
+use basalt_net::cores::cores_among;
 use basalt_net::node::NodeIndex;
 use basalt_server::cli::{Cli, Command};
 use basalt_server::config::Settings;
@@ -111,7 +112,7 @@ fn measure(address: SocketAddr, cores: u16) {
     connect(address).ask(&request("PUT", "/bucket", b""));
     let connections = CONNECTIONS.max(cores.into());
     let dealt = owners::deal(&[vec![NodeIndex(0); 16]], NodeIndex(0), cores.into());
-    let owners = owners::cores_among(&dealt[0]).len() as u64;
+    let owners = cores_among(&dealt[0]).len() as u64;
     for (bytes, names, requests) in SIZES {
         let body = vec![b'x'; bytes];
         for (method, body) in [("PUT", &body[..]), ("GET", b"")] {

@@ -8,16 +8,18 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::runtime::{CoreId, GlommioRuntime, Outbox};
-use basalt_engine::seam::Spawn;
+use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::units::{DriveIndex, SetIndex};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
+use crate::holdup::Holdup;
 use crate::mailbox::{Answers, Mailbox, Replies};
 use crate::node::NodeIndex;
 
@@ -31,9 +33,23 @@ pub fn messages_received() -> u64 {
 }
 
 /// What one core sends another.
-pub enum Envelope {
-    Ask { from: CoreId, ticket: u32, set: SetIndex, requests: Vec<(DriveIndex, Request)> },
-    Answers { ticket: u32, replies: Vec<(DriveIndex, Reply)> },
+pub struct Envelope {
+    ticket: u32,
+    set: SetIndex,
+    sent: Moment,
+    content: Content,
+}
+
+enum Content {
+    Ask {
+        from: CoreId,
+        requests: Vec<(DriveIndex, Request)>,
+    },
+    /// To requests that have `waited` so long for their core.
+    Answers {
+        waited: Duration,
+        replies: Vec<(DriveIndex, Reply)>,
+    },
 }
 
 /// What a drive makes of a request.
@@ -59,6 +75,17 @@ pub enum Owner {
 /// The owner of each drive: by set, then by position. Fixed when the node starts.
 pub type Owners = Vec<Vec<Owner>>;
 
+/// The cores among the `owners` of a set, by their first drives. Several of them make the set a divided one.
+pub fn cores_among(owners: &[Owner]) -> Vec<CoreId> {
+    let core = |owner: &Owner| match owner {
+        Owner::Core(core) => Some(*core),
+        Owner::Node(_) => None,
+    };
+    let mut cores: Vec<CoreId> = owners.iter().filter_map(core).collect();
+    cores.dedup();
+    cores
+}
+
 #[derive(Clone)]
 pub struct CoreMailbox {
     shared: Rc<Shared>,
@@ -68,6 +95,9 @@ struct Shared {
     runtime: GlommioRuntime,
     core: CoreId,
     owners: Owners,
+    /// By set.
+    is_divided: Vec<bool>,
+    holdup: Rc<Holdup>,
     outbox: Outbox<Envelope>,
     serve: Serve,
     forward: Forward,
@@ -84,9 +114,18 @@ impl CoreMailbox {
         serve: Serve,
         forward: Forward,
     ) -> Self {
-        let tickets = RefCell::new(Tickets::default());
-        let (core, asked) = (runtime.core(), Cell::new(0));
-        let shared = Shared { runtime, core, owners, outbox, serve, forward, tickets, asked };
+        let shared = Shared {
+            core: runtime.core(),
+            is_divided: owners.iter().map(|owners| cores_among(owners).len() > 1).collect(),
+            holdup: Rc::default(),
+            tickets: RefCell::default(),
+            asked: Cell::new(0),
+            runtime,
+            owners,
+            outbox,
+            serve,
+            forward,
+        };
         Self { shared: Rc::new(shared) }
     }
 
@@ -120,13 +159,15 @@ impl CoreMailbox {
     }
 
     /// Takes what another core sent here.
-    pub fn receive(&self, envelope: Envelope) {
+    pub fn receive(&self, Envelope { ticket, set, sent, content }: Envelope) {
         MESSAGES.set(MESSAGES.get() + 1);
-        match envelope {
-            Envelope::Ask { from, ticket, set, requests } => {
-                self.answer(from, ticket, set, requests)
-            }
-            Envelope::Answers { ticket, replies } => {
+        match content {
+            Content::Ask { from, requests } => self.answer(from, ticket, set, sent, requests),
+            Content::Answers { waited, replies } => {
+                if self.shared.is_divided[usize::from(set.0)] {
+                    let now = self.shared.runtime.now();
+                    self.shared.holdup.note(waited + now.since(sent), now);
+                }
                 let mut tickets = self.shared.tickets.borrow_mut();
                 for (drive, reply) in replies {
                     tickets.answer(ticket, drive, reply);
@@ -141,23 +182,32 @@ impl CoreMailbox {
         from: CoreId,
         ticket: u32,
         set: SetIndex,
+        sent: Moment,
         requests: Vec<(DriveIndex, Request)>,
     ) {
         let mailbox = self.clone();
         // In a task of its own: should a drive panic, that ends, and not the core.
         self.shared.runtime.spawn(async move {
             let Shared { runtime, outbox, .. } = &*mailbox.shared;
+            let waited = runtime.now().since(sent);
+            let send_back = |replies| {
+                let content = Content::Answers { waited, replies };
+                outbox.post_or_wait(
+                    runtime,
+                    from,
+                    Envelope { ticket, set, sent: runtime.now(), content },
+                )
+            };
             let count = requests.len();
             let mut at_once = Vec::with_capacity(count);
             let later =
                 mailbox.serve_all(set, requests, &mut |drive, reply| at_once.push((drive, reply)));
             if !at_once.is_empty() {
-                let answers = Envelope::Answers { ticket, replies: at_once };
-                outbox.post_or_wait(runtime, from, answers).await;
+                send_back(at_once).await;
             }
             let mut later = later.ready_chunks(count);
             while let Some(replies) = later.next().await {
-                outbox.post_or_wait(runtime, from, Envelope::Answers { ticket, replies }).await;
+                send_back(replies).await;
             }
         });
     }
@@ -222,8 +272,11 @@ impl CoreMailbox {
     ) {
         let expected = requests.len();
         let ticket = self.shared.tickets.borrow_mut().issue(answers, expected);
-        let ask = Envelope::Ask { from: self.shared.core, ticket, set, requests };
-        let Err(Envelope::Ask { requests, .. }) = self.shared.outbox.post(owner, ask) else {
+        let content = Content::Ask { from: self.shared.core, requests };
+        let ask = Envelope { ticket, set, sent: self.shared.runtime.now(), content };
+        let Err(Envelope { content: Content::Ask { requests, .. }, .. }) =
+            self.shared.outbox.post(owner, ask)
+        else {
             return;
         };
         let mut tickets = self.shared.tickets.borrow_mut();
@@ -258,6 +311,10 @@ impl Mailbox for CoreMailbox {
         let (answers, replies) = Replies::need(requests.len());
         self.hand_out(set, requests, &answers);
         replies
+    }
+
+    fn holdup(&self) -> Rc<Holdup> {
+        Rc::clone(&self.shared.holdup)
     }
 }
 

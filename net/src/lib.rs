@@ -12,6 +12,7 @@
 pub mod budget;
 pub mod cores;
 pub mod exchange;
+pub mod holdup;
 pub mod lag;
 pub mod link;
 pub mod lookup;

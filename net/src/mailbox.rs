@@ -14,6 +14,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use smallvec::SmallVec;
 
+use crate::holdup::Holdup;
 use crate::node::NodeIndex;
 use crate::pace::Work;
 
@@ -31,6 +32,11 @@ pub trait Mailbox: Clone + 'static {
     /// As [`Self::send`], for who fails without the replies. A drive whose node is silent or not
     /// connected, but was there a moment ago, is waited for some seconds instead of being given up.
     fn insist(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies;
+
+    /// What cores add to the time of some drives of a set, and not of others.
+    fn holdup(&self) -> Rc<Holdup> {
+        Rc::default()
+    }
 }
 
 /// Hears of every answer when it arrives, whether or not anybody waits for it.

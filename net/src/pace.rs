@@ -81,6 +81,8 @@ pub struct Pace {
     /// Drives that make a majority.
     majority: usize,
     usual: [P95; Work::COUNT],
+    /// Nothing is expected in less ([`crate::holdup`]).
+    holdup: Duration,
     /// Answers since it was looked at what is usual.
     answers: u32,
 }
@@ -96,7 +98,17 @@ struct DrivePace {
 impl Pace {
     pub fn new(quorums: Quorums) -> Self {
         let drives = vec![DrivePace::default(); quorums.drives];
-        Self { drives, majority: quorums.drives / 2 + 1, usual: Default::default(), answers: 0 }
+        Self {
+            drives,
+            majority: quorums.drives / 2 + 1,
+            usual: Default::default(),
+            holdup: Duration::ZERO,
+            answers: 0,
+        }
+    }
+
+    pub fn allow_for(&mut self, holdup: Duration) {
+        self.holdup = holdup;
     }
 
     /// The drive has answered.
@@ -140,17 +152,17 @@ impl Pace {
     /// What 95 of 100 answers keep to at a majority of the drives; `None` before that is known.
     pub fn usual(&self, work: Work) -> Option<Duration> {
         let usual = self.usual[work as usize];
-        usual.is_known().then(|| usual.duration())
+        usual.is_known().then(|| usual.duration().max(self.holdup))
     }
 
     /// Lets the drive rest if it is slow, by all that is known of it.
     fn judge(&mut self, drive: DriveIndex, work: Work, now: Moment) {
         // All of them may have become slow at once.
         self.look();
-        let usual = self.usual[work as usize];
+        let Some(usual) = self.usual(work) else { return };
         let drive = &mut self.drives[usize::from(drive.0)];
-        let limit = P95::of(usual.duration().mul_f32(SLOW_FACTOR).max(SLOW_MIN));
-        if usual.is_known() && drive.takes[work as usize] > limit && drive.rest_from(now) {
+        let limit = P95::of(usual.mul_f32(SLOW_FACTOR).max(SLOW_MIN));
+        if drive.takes[work as usize] > limit && drive.rest_from(now) {
             // Of what it does after its rest, little is enough to judge by.
             drive.takes[work as usize] = limit;
         }
@@ -213,6 +225,20 @@ mod tests {
 
     fn at(seconds: u64) -> Moment {
         Moment(0).plus(Duration::from_secs(seconds))
+    }
+
+    #[test]
+    fn a_drive_does_not_rest_for_what_a_busy_core_adds() {
+        let ms = Duration::from_millis;
+        for (holdup, takes, rests) in [(0, 5, true), (3, 5, false), (3, 40, true)] {
+            let (mut pace, now) = (Pace::new(Quorums::of(4)), Moment::default());
+            pace.allow_for(ms(holdup));
+            for drive in (0..4).cycle().take(400) {
+                let took = if drive == 2 { ms(takes) } else { ms(1) / 10 };
+                pace.answered(DriveIndex(drive), Work::Step, took, now);
+            }
+            assert_eq!(pace.resting(now).contains(DriveIndex(2)), rests, "{takes} ms");
+        }
     }
 
     #[test]

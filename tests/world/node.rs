@@ -10,7 +10,7 @@ use basalt_engine::request::SetMap;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimRuntime, WallSkew};
 use basalt_engine::units::{BlockCount, DriveIndex, SetIndex};
-use basalt_net::cores::{Owner, Owners};
+use basalt_net::cores::{Owner, Owners, cores_among};
 use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
 use basalt_net::reach::Reach;
@@ -190,7 +190,7 @@ impl Node {
         let mut sets: Vec<SetIndex> = self.hosts.keys().map(|(set, _)| *set).collect();
         sets.dedup();
         for set in sets {
-            let cores = owners::cores_among(&owners[usize::from(set.0)]);
+            let cores = cores_among(&owners[usize::from(set.0)]);
             if cores.len() > 1 {
                 for store in cores.iter().map(|core| &self.stores[usize::from(core.0)]) {
                     store.runtime().spawn(upkeep::follow_map_forever(store.for_records(), set));

@@ -11,13 +11,12 @@ use basalt_engine::request::Reply;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_net::cores::{CoreMailbox, Owner, Serve, Served};
+use basalt_net::cores::{CoreMailbox, Owner, Serve, Served, cores_among};
 use futures_util::future::join_all;
 
 use super::bay::LocalBay;
 use super::formation::{Plan, Step};
 use super::host::{Host, Sizes};
-use super::owners::cores_among;
 use super::{
     NodeConfig, NodePeers, Shared, forming, growth, orphans, purge, upgrade, upkeep, vacancy,
 };

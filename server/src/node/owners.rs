@@ -34,17 +34,6 @@ pub fn deal(sets: &[Vec<NodeIndex>], this: NodeIndex, cores: usize) -> Owners {
     owners
 }
 
-/// The cores among the `owners` of a set, by their first drives. The first one does what is done once on a node.
-pub fn cores_among(owners: &[Owner]) -> Vec<CoreId> {
-    let core = |owner: &Owner| match owner {
-        Owner::Core(core) => Some(*core),
-        Owner::Node(_) => None,
-    };
-    let mut cores: Vec<CoreId> = owners.iter().filter_map(core).collect();
-    cores.dedup();
-    cores
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -137,8 +137,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let sets = deployment.maps.len();
         let homes = Homes::new(deployment.founded_sets);
         let core = Core {
+            asking: Asking::new(runtime.clone(), mailbox.holdup(), &quorums),
             mailbox,
-            asking: Asking::new(runtime.clone(), &quorums),
             runtime,
             deployment: deployment.id,
             parity: RefCell::new(deployment.parity),

@@ -15,6 +15,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
 use basalt_net::budget::Budget;
 use basalt_net::exchange::{Exchange, Step};
+use basalt_net::holdup::Holdup;
 use basalt_net::lag::{Lag, Repute};
 use basalt_net::mailbox::{Mailbox, Question, Replies, Watch};
 use basalt_net::node::NodeIndex;
@@ -53,6 +54,7 @@ fn patience_min(work: Work) -> Duration {
 /// What a core knows of how fast drives answer.
 pub(in crate::object) struct Asking<R> {
     clock: R,
+    holdup: Rc<Holdup>,
     /// By set.
     paces: RefCell<Vec<Pace>>,
     lags: RefCell<Vec<Lag>>,
@@ -62,12 +64,13 @@ pub(in crate::object) struct Asking<R> {
 }
 
 impl<R: Runtime> Asking<R> {
-    pub(in crate::object) fn new(clock: R, quorums: &[Quorums]) -> Rc<Self> {
+    pub(in crate::object) fn new(clock: R, holdup: Rc<Holdup>, quorums: &[Quorums]) -> Rc<Self> {
         let paces = quorums.iter().map(|quorums| Pace::new(*quorums)).collect();
         let writing = RefCell::new(vec![[0; SET_DRIVES_MAX]; quorums.len()]);
         let lags = RefCell::new(quorums.iter().map(|quorums| Lag::new(quorums.drives)).collect());
         Rc::new(Self {
             clock,
+            holdup,
             paces: RefCell::new(paces),
             lags,
             budget: RefCell::default(),
@@ -76,7 +79,9 @@ impl<R: Runtime> Asking<R> {
     }
 
     fn with<T>(&self, set: SetIndex, with: impl FnOnce(&mut Pace, Moment) -> T) -> T {
-        with(&mut self.paces.borrow_mut()[usize::from(set.0)], self.clock.now())
+        let (pace, now) = (&mut self.paces.borrow_mut()[usize::from(set.0)], self.clock.now());
+        pace.allow_for(self.holdup.at(now));
+        with(pace, now)
     }
 
     fn lag(&self, set: SetIndex) -> RefMut<'_, Lag> {
