@@ -15,6 +15,7 @@
 
 pub mod cache;
 pub mod filter;
+mod gaps;
 pub mod leaf;
 pub mod memtable;
 pub mod merge;
@@ -23,9 +24,11 @@ pub mod piece;
 pub mod run;
 pub mod scan;
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
 use cache::{Cache, Lent};
+use gaps::Gaps;
 use memtable::Memtable;
 use piece::{Built, Missing, Piece};
 use run::{Run, Runs};
@@ -117,6 +120,7 @@ pub struct Tree {
     frozen: Option<Rc<Memtable>>,
     runs: Runs,
     cache: Cache,
+    gaps: RefCell<Gaps>,
     /// Where pieces stood that the runs do not have any more, and a manifest may.
     retired: Vec<Extent>,
 }
@@ -124,7 +128,15 @@ pub struct Tree {
 impl Tree {
     pub fn new(salt: u64, runs: Runs) -> Self {
         let (memtable, cache) = (Memtable::default(), Cache::default());
-        Self { salt, memtable, frozen: None, runs, cache, retired: Vec::new() }
+        Self {
+            salt,
+            memtable,
+            frozen: None,
+            runs,
+            cache,
+            gaps: RefCell::default(),
+            retired: Vec::new(),
+        }
     }
 
     pub fn salt(&self) -> u64 {
@@ -175,6 +187,9 @@ impl Tree {
 
     /// `subject` has this value from now on, or none. The caller knows whether it `had` one.
     pub fn set(&mut self, subject: Subject, had: bool, value: Option<&[u8]>) {
+        if !had && value.is_some() {
+            self.gaps.get_mut().split_at(&subject);
+        }
         if had || value.is_some() {
             self.memtable.set(subject, had, value);
         }

@@ -4,6 +4,7 @@
 use smallvec::SmallVec;
 
 use super::cache::Lent;
+use super::gaps::Gap;
 use super::memtable::{self, Memtable};
 use super::piece::{self, BLOCKS_AT_ONCE, Missing};
 use super::run::Run;
@@ -14,6 +15,8 @@ use crate::format::MalformedEntry;
 pub const ROWS_AT_ONCE: usize = 512;
 /// Rows that could be passed in the time of a seek.
 const ROWS_OF_SEEK: usize = 8;
+/// Rows that a name takes which is gone, at most as a rule. A go that has met nothing else has found a gap.
+const LAYERS_OF_GONE: usize = 4;
 
 /// What whoever is shown a row wants next.
 pub enum Step {
@@ -208,8 +211,31 @@ impl Front<'_> {
 }
 
 impl Tree {
-    /// Shows `visit` some rows more, those that are gone among them. Says whether it has stopped, or seen all.
+    /// Shows `visit` some rows more, and may show those that are gone. Says whether it has stopped, or seen all.
     pub fn go_on(&self, scan: &mut Scan, visit: &mut Visit<'_>) -> Result<bool, Lack> {
+        let (Over::Tables(tables), Some(from)) = (&scan.over, &mut scan.from) else {
+            return self.show_rows(scan, visit);
+        };
+        let (mut gap, mut goes_on) = (Gap::at(tables, from), true);
+        if let Some(end) = self.gaps.borrow().end_of(&gap) {
+            end.clone_into(from);
+        }
+        let shown = self.show_rows(scan, |row| {
+            goes_on &= row.value.is_none();
+            if goes_on {
+                gap.take_in(row.name());
+            }
+            visit(row).inspect(|step| goes_on &= matches!(step, Step::Next))
+        });
+        self.gaps.borrow_mut().note(gap, scan.at_once / LAYERS_OF_GONE);
+        shown
+    }
+
+    fn show_rows(
+        &self,
+        scan: &mut Scan,
+        mut visit: impl FnMut(Row<'_>) -> Result<Step, MalformedEntry>,
+    ) -> Result<bool, Lack> {
         let Some(from) = &mut scan.from else { return Ok(true) };
         let mut front = Front { sources: self.sources(&scan.over), order: Vec::new() };
         for number in 0..front.sources.len() {

@@ -267,10 +267,35 @@ fn a_little_garbage_goes_when_scans_pass_over_it_again_and_again() {
     world.write(USUAL);
     for _ in 0..12 {
         assert!(!world.merge(USUAL), "it has not cost much yet");
-        world.scan(&[Table::Unsettled], &[], false);
+        world.walk(&mut Scan::of(&[Table::Unsettled], &[]), &mut |_| Ok(Step::Next));
     }
     while world.merge(USUAL) {}
     world.reads = 0;
     world.scan(&[Table::Unsettled], &[], false);
     assert_eq!((world.tree.runs().count(), world.reads), (1, 0));
+}
+
+#[test]
+fn much_garbage_is_passed_over_once_and_hides_nothing_that_is_set_within_it() {
+    let mut world = World::new();
+    let subject = |at: u16| Table::Spent.subject(&at.to_be_bytes());
+    for value in [Some(vec![7]), None] {
+        (0..20_000).for_each(|at| world.set(subject(2 * at), value.clone()));
+        world.write(USUAL);
+    }
+    let gone_and_live = |world: &mut World| {
+        let mut rows = [0, 0];
+        world.walk(&mut Scan::of(&[Table::Keys, Table::Spent], &[]), &mut |row| {
+            rows[usize::from(row.value.is_some())] += 1;
+            Ok(Step::Next)
+        });
+        rows
+    };
+    assert_eq!(gone_and_live(&mut world), [20_000, 0]);
+    assert_eq!(gone_and_live(&mut world), [0, 0]);
+    for at in [0, 777, 20_000, 39_998] {
+        world.set(subject(at), Some(Vec::new()));
+    }
+    let [gone, live] = gone_and_live(&mut world);
+    assert!(live == 4 && gone <= 4 * scan::ROWS_AT_ONCE, "{live} rows, and {gone} that are gone");
 }

@@ -1,0 +1,89 @@
+//! Ranges of names in which scans have met nothing but rows that are gone. Such rows stay until their runs are merged,
+//! and may be millions: they are passed once, and left out by one seek from then on.
+//!
+//! Invariant: no name within a gap has a value in any of its tables.
+
+use super::scan::behind;
+use super::{Subject, Table};
+
+/// Every row that is set is compared with all of them.
+const GAPS_MAX: usize = 16;
+
+#[derive(Default)]
+pub(super) struct Gaps(Vec<Gap>);
+
+#[derive(Clone)]
+pub(super) struct Gap {
+    /// A bit for each.
+    tables: u16,
+    from: Subject,
+    /// The first name behind it.
+    until: Subject,
+    /// That it saves, about.
+    rows: usize,
+}
+
+impl Gap {
+    /// One that begins at `from`, and has nothing yet.
+    pub(super) fn at(tables: &[Table], from: &[u8]) -> Self {
+        let tables = tables.iter().map(|table| 1 << *table as u8).sum();
+        Self { tables, from: from.into(), until: from.into(), rows: 0 }
+    }
+
+    /// The next row has this name, and is gone.
+    pub(super) fn take_in(&mut self, name: &[u8]) {
+        self.until.clear();
+        self.until.extend_from_slice(name);
+        self.until.push(0);
+        self.rows += 1;
+    }
+
+    fn touches(&self, other: &Self) -> bool {
+        self.tables == other.tables && self.from <= other.until && other.from <= self.until
+    }
+}
+
+impl Gaps {
+    /// Where the gap ends in which `begun` stands.
+    pub(super) fn end_of(&self, begun: &Gap) -> Option<&[u8]> {
+        self.0.iter().find(|gap| gap.touches(begun)).map(|gap| &gap.until[..])
+    }
+
+    /// Joins `gap` with those that it touches. Alone, it is kept if it has `rows_min`.
+    pub(super) fn note(&mut self, mut gap: Gap, rows_min: usize) {
+        let mut is_kept = gap.rows >= rows_min;
+        while let Some(at) = self.0.iter().position(|other| other.touches(&gap)) {
+            let other = self.0.swap_remove(at);
+            (gap.from, gap.until) = (gap.from.min(other.from), gap.until.max(other.until));
+            (gap.rows, is_kept) = (gap.rows + other.rows, true);
+        }
+        if is_kept {
+            self.keep(gap);
+        }
+    }
+
+    /// `subject` has a value from now on.
+    pub(super) fn split_at(&mut self, subject: &[u8]) {
+        let (table, name) = (1 << subject[0], &subject[1..]);
+        let has_it =
+            |gap: &Gap| gap.tables & table != 0 && gap.from[..] <= *name && *name < gap.until[..];
+        while let Some(at) = self.0.iter().position(has_it) {
+            let gap = self.0.swap_remove(at);
+            let rows = gap.rows / 2;
+            self.keep(Gap { until: name.into(), rows, ..gap.clone() });
+            self.keep(Gap { from: behind(name), rows, ..gap });
+        }
+    }
+
+    /// In place of the one that saves least, if need be.
+    fn keep(&mut self, gap: Gap) {
+        if gap.rows == 0 {
+            return;
+        }
+        if self.0.len() == GAPS_MAX {
+            self.0.sort_by_key(|gap| std::cmp::Reverse(gap.rows));
+            self.0.pop();
+        }
+        self.0.push(gap);
+    }
+}
