@@ -150,6 +150,10 @@ impl Index {
 
     fn replace(&mut self, key: &Key, state: KeyState) -> Freed {
         let old = &self.keys.recalled(key).state;
+        if old.records().eq(state.records()) {
+            self.set_key(key, state);
+            return Freed::new();
+        }
         let before = names(old, self.set, self.position);
         let after = names(&state, self.set, self.position);
         // A completion may have chosen a part that is overwritten after that: whether anything needs
@@ -180,14 +184,18 @@ impl Index {
         let KeyEntry { state: old, mutation } = self.keys.recalled(key);
         let (from, to) = (table_of(old), table_of(&state));
         if let Some(table) = from.filter(|_| from != to) {
-            self.tree.set(table.subject(key.as_bytes()), true, None);
+            self.tree.set(&table.subject(key.as_bytes()), true, None);
         }
         if let Some(table) = to {
             self.value.clear();
             state.encode_compact(key.bucket(), &mut self.value);
-            self.tree.set(table.subject(key.as_bytes()), from == to, Some(&self.value));
+            self.tree.set(&table.subject(key.as_bytes()), from == to, Some(&self.value));
         }
-        set_marks(&mut self.tree, marks_of_key(key, old), marks_of_key(key, &state));
+        for ((table, was), (_, is)) in marks_of_key(old).into_iter().zip(marks_of_key(&state)) {
+            if was != is {
+                self.tree.set(&table.subject(key.as_bytes()), was, is.then_some(&[]));
+            }
+        }
         self.counts.change_key(key, old, &state);
         self.keep_key(key, KeyEntry { state, mutation: *mutation });
     }
@@ -211,9 +219,9 @@ impl Index {
         self.value.clear();
         entry.encode(payload, &mut self.value);
         let value = (!entry.is_empty()).then_some(&self.value[..]);
-        self.tree.set(Table::Payloads.subject(&payload_name(payload)), !old.is_empty(), value);
+        self.tree.set(&Table::Payloads.subject(&payload_name(payload)), !old.is_empty(), value);
         let marks = |entry: &Payload| entry.marks(payload, &self.regions);
-        set_marks(&mut self.tree, marks(old), marks(&entry));
+        set_marks(&mut self.tree, &marks(old), &marks(&entry));
         self.counts.change_payload(&self.regions, old, &entry);
         if old.held.is_some()
             && old.stored().is_none()
@@ -400,14 +408,13 @@ impl Index {
     }
 }
 
-fn set_marks(tree: &mut Tree, before: Marks, mut after: Marks) {
-    for mark in before {
-        match after.iter().position(|other| *other == mark) {
-            Some(stays) => drop(after.swap_remove(stays)),
-            None => tree.set(mark, true, None),
-        }
+fn set_marks(tree: &mut Tree, before: &Marks, after: &Marks) {
+    for mark in before.iter().filter(|mark| !after.contains(mark)) {
+        tree.set(mark, true, None);
     }
-    after.into_iter().for_each(|mark| tree.set(mark, false, Some(&[])));
+    for mark in after.iter().filter(|mark| !before.contains(mark)) {
+        tree.set(mark, false, Some(&[]));
+    }
 }
 
 #[cfg(test)]

@@ -36,35 +36,40 @@ use crate::units::{BlockCount, BlockIndex};
 
 /// Longest batch.
 pub const BATCH_BLOCKS_MAX: BlockCount = BlockCount(256);
+/// Most mutations are shorter, without their payload.
+const USUAL_BYTES: usize = 512;
 /// How long a certificate, or the mark that closes a burst, waits for company.
 const IDLE: Duration = Duration::from_millis(500);
 
 /// Entries that become durable together.
 #[derive(Default, Debug)]
 pub struct Mutation {
-    parts: SmallVec<[Bytes; 2]>,
-    open: BytesMut,
-    entries: u32,
+    encoded: BytesMut,
+    /// Small payloads, and where they belong in that: they are copied once, into the batch.
+    trailing: SmallVec<[(usize, Bytes); 1]>,
 }
 
 impl Mutation {
     pub fn push(&mut self, entry: &Entry) {
-        entry.encode_into(&mut self.open);
-        self.entries += 1;
+        if self.is_empty() {
+            self.encoded = BytesMut::with_capacity(USUAL_BYTES);
+        }
+        entry.encode_into(&mut self.encoded);
         let trailing = entry.trailing();
         if !trailing.is_empty() {
-            self.parts.push(self.open.split().freeze());
-            self.parts.push(trailing);
+            self.trailing.push((self.encoded.len(), trailing));
         }
     }
     pub fn is_empty(&self) -> bool {
-        self.entries == 0
+        self.encoded.is_empty()
     }
-    fn close(mut self) -> SmallVec<[Bytes; 2]> {
-        if !self.open.is_empty() {
-            self.parts.push(self.open.freeze());
-        }
-        self.parts
+
+    fn parts(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        let mut from = 0;
+        let pairs = self.trailing.iter().flat_map(move |(at, bytes)| {
+            [&self.encoded[std::mem::replace(&mut from, *at)..*at], &bytes[..]]
+        });
+        pairs.chain([&self.encoded[self.trailing.last().map_or(0, |(at, _)| *at)..]])
     }
 }
 
@@ -102,7 +107,7 @@ pub struct Boundary {
 
 struct Waiting {
     number: u64,
-    parts: SmallVec<[Bytes; 2]>,
+    mutation: Mutation,
     bytes: usize,
     blocks: BlockCount,
 }
@@ -269,15 +274,14 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     fn push(&self, mutation: Mutation, allowed: BlockCount) -> u64 {
-        let parts = mutation.close();
-        let bytes: usize = parts.iter().map(Bytes::len).sum();
+        let bytes: usize = mutation.parts().map(<[u8]>::len).sum();
         let blocks = Self::blocks_of(bytes);
         assert!(blocks <= allowed, "a mutation of {blocks:?} was reserved {allowed:?}");
         let mut ring = self.ring.borrow_mut();
         ring.last += 1;
         ring.reserved.0 += blocks.0;
         let number = ring.last;
-        ring.waiting.push_back(Waiting { number, parts, bytes, blocks });
+        ring.waiting.push_back(Waiting { number, mutation, bytes, blocks });
         number
     }
 
@@ -395,7 +399,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         let last = batch.last().expect("a batch is not empty").number;
         let due = self.durable.reached() + 1;
         assert_eq!(batch[0].number, due, "mutations become durable one after the other");
-        let parts = batch.iter().flat_map(|waiting| waiting.parts.iter().map(|part| &part[..]));
+        let parts = batch.iter().flat_map(|waiting| waiting.mutation.parts());
         let buffer = encode_frame(self.owner, FrameKind::Batch, at, sequence, 0, parts);
         Some((at, buffer, last))
     }

@@ -35,15 +35,18 @@ impl Progress {
     }
 
     pub fn advance(&self, reached: u64) {
-        let mut state = self.0.borrow_mut();
-        state.reached = state.reached.max(reached);
-        let later = match state.reached.checked_add(1) {
-            Some(next) => state.waiting.split_off(&next),
-            None => BTreeMap::new(),
+        let reached = self.reached().max(reached);
+        self.0.borrow_mut().reached = reached;
+        let next = || {
+            let waiting = &mut self.0.borrow_mut().waiting;
+            waiting
+                .first_entry()
+                .filter(|first| *first.key() <= reached)
+                .map(|first| first.remove())
         };
-        let woken = std::mem::replace(&mut state.waiting, later);
-        drop(state);
-        woken.into_values().flatten().for_each(Waker::wake);
+        while let Some(woken) = next() {
+            woken.into_iter().for_each(Waker::wake);
+        }
     }
 
     /// The first failure stays.

@@ -323,8 +323,9 @@ impl Record {
     pub fn needs_payload(&self) -> bool {
         self.payload_count() > 0 && !matches!(self.kind(), Kind::Lost | Kind::Relocated)
     }
+    #[inline]
     pub fn payload(&self, index: usize) -> Layout {
-        Layout::decode(self.payload_slice(index)).expect("checked when the record was made")
+        Layout::read(self.payload_slice(index))
     }
     pub fn payloads(&self) -> impl Iterator<Item = Layout> + '_ {
         (0..self.payload_count()).map(|index| self.payload(index))

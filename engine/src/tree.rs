@@ -13,6 +13,7 @@
 //!   nothing leaves nothing behind, and the garbage in the tree is known without looking for it.
 //! - Pieces never change. The room of one that is retired is given up once a durable manifest does without it.
 
+mod bundle;
 pub mod cache;
 pub mod filter;
 mod gaps;
@@ -38,7 +39,7 @@ use crate::format::{Extent, MalformedEntry};
 use crate::units::BlockIndex;
 
 /// What a row is about: the number of its table, and a name within that.
-pub type Subject = SmallVec<[u8; 32]>;
+pub type Subject = SmallVec<[u8; 64]>;
 
 /// The tables, in their order. The numbers are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,6 +72,7 @@ impl Table {
         Self::Counts,
     ];
 
+    #[inline]
     pub fn subject(self, name: &[u8]) -> Subject {
         let mut subject = Subject::with_capacity(1 + name.len());
         subject.push(self as u8);
@@ -186,9 +188,9 @@ impl Tree {
     }
 
     /// `subject` has this value from now on, or none. The caller knows whether it `had` one.
-    pub fn set(&mut self, subject: Subject, had: bool, value: Option<&[u8]>) {
+    pub fn set(&mut self, subject: &[u8], had: bool, value: Option<&[u8]>) {
         if !had && value.is_some() {
-            self.gaps.get_mut().split_at(&subject);
+            self.gaps.get_mut().split_at(subject);
         }
         if had || value.is_some() {
             self.memtable.set(subject, had, value);

@@ -18,7 +18,7 @@ use crate::index::{Freed, Held, Place, Updated, payloads_here};
 use crate::journal::{Mutation, Reservation};
 use crate::record::{Kind, Layout, Record};
 use crate::request::{Certificate, Digest, Refusal, Reply, SmallShard};
-use crate::seam::{Moment, Runtime, Storage};
+use crate::seam::{Clock, Runtime, Storage};
 use crate::superseded;
 use crate::units::{Ballot, Epoch, Key, Keyspace, PayloadId, Slot};
 
@@ -135,8 +135,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         {
             let mut state = self.state.borrow_mut();
             let settled = settled && state.has_all(&key, certificate, listed);
-            let now = self.runtime.now();
-            let updated = state.update(&key, now, |state| state.certify(certificate, settled));
+            let updated =
+                state.update(&key, &self.runtime, |state| state.certify(certificate, settled));
             if !updated.changed {
                 return;
             }
@@ -203,7 +203,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return Err(refusal);
         }
         let number = self.journal.last() + 1;
-        let (result, mutation) = state.apply(&step, change, (number, self.runtime.now()));
+        let (result, mutation) = state.apply(&step, change, (number, &self.runtime));
         drop(state);
         self.append_if_any(room, mutation, number);
         result
@@ -263,13 +263,13 @@ impl State {
     fn update<T>(
         &mut self,
         key: &Key,
-        now: Moment,
+        clock: &impl Clock,
         change: impl FnOnce(&mut KeyState) -> T,
     ) -> Updated<T> {
         let before = self.index.key(key).map(superseded::before).unwrap_or_default();
         let mut updated = self.index.update(key, change);
         updated.freed.retain(|(payload, held)| {
-            let is_read = self.readers.may_want(*payload, now);
+            let is_read = self.readers.may_want(*payload, clock.now());
             if is_read {
                 self.index.hold(*payload, held.clone());
             }
@@ -316,10 +316,10 @@ impl State {
         &mut self,
         step: &Step<'_>,
         change: impl FnOnce(&mut KeyState) -> std::result::Result<T, Refusal>,
-        (number, now): (u64, Moment),
+        (number, clock): (u64, &impl Clock),
     ) -> (std::result::Result<T, Refusal>, Mutation) {
         let mut mutation = Mutation::default();
-        let updated = self.update(step.key, now, change);
+        let updated = self.update(step.key, clock, change);
         if updated.result.is_ok() {
             self.take_copy(step, &mut mutation, number);
         }

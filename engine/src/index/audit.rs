@@ -28,8 +28,10 @@ impl Audit {
             Table::Keys | Table::Spent => {
                 let Some((key, state)) = state_of(row)? else { return Ok(()) };
                 self.find(row.subject);
-                let own = table_of(&state).map(|table| table.subject(key.as_bytes()));
-                marks_of_key(&key, &state).iter().chain(&own).for_each(|mark| self.expect(mark));
+                let marks = marks_of_key(&state).into_iter().filter(|(_, is)| *is);
+                for table in marks.map(|(table, _)| table).chain(table_of(&state)) {
+                    self.expect(&table.subject(key.as_bytes()));
+                }
                 for record in state.records() {
                     let named = payloads_here(record, index.set, index.position);
                     named.iter().for_each(|payload| self.expect(&naming(*payload, &key)));

@@ -159,7 +159,7 @@ impl Counts {
             let mut value = Vec::new();
             let numbers = self.numbers.get(&counted);
             numbers.into_iter().flatten().for_each(|number| put_number(&mut value, *number));
-            tree.set(counted.subject(), had, numbers.map(|_| &value[..]));
+            tree.set(&counted.subject(), had, numbers.map(|_| &value[..]));
         }
     }
 

@@ -25,7 +25,7 @@ const RECENT_BYTES_MAX: u64 = 128 << 20;
 const MEMTABLE_BYTES_MAX: u64 = 12 << 20;
 const PIECE_BYTES: (u64, u64) = (256 << 10, 8 << 20);
 /// Memory of a piece of which no page is there, and of a small payload beside its bytes.
-const BYTES_OF_PIECE: u64 = 224;
+const BYTES_OF_PIECE: u64 = 256;
 const BYTES_OF_SMALL: u64 = 160;
 /// What an allocation that is shared takes beside its bytes.
 const SHARED_BYTES: usize = 48;
@@ -70,7 +70,7 @@ impl Index {
         for (number, key) in needs.keys.iter().chain(needs.digests).enumerate() {
             match self.recall_key(key, lent) {
                 Ok(state) if number >= needs.keys.len() && state.is_settled() => {}
-                Ok(state) => payloads.extend(state.records().flat_map(named)),
+                Ok(state) => state.records().for_each(|it| payloads.extend_from_slice(&named(it))),
                 Err(lack) => lacks.push(lack),
             }
         }

@@ -26,14 +26,15 @@ pub fn tells_of(state: &KeyState, operation: OperationId) -> bool {
 
 /// The payloads that `record` names, of which a shard belongs to `position` of set `set`.
 pub fn payloads_here(record: &Record, set: SetIndex, position: u8) -> SmallVec<[PayloadId; 2]> {
-    if record.kind() == Kind::Relocated {
-        return SmallVec::new();
+    let mut here = SmallVec::new();
+    if record.kind() != Kind::Relocated {
+        for layout in record.payloads() {
+            if layout.set == set.0 && layout.shard_of(position).is_some() {
+                here.push(layout.payload);
+            }
+        }
     }
-    record
-        .payloads()
-        .filter(|layout| layout.set == set.0 && layout.shard_of(position).is_some())
-        .map(|layout| layout.payload)
-        .collect()
+    here
 }
 
 pub(super) fn names(state: &KeyState, set: SetIndex, position: u8) -> SmallVec<[Named; 2]> {

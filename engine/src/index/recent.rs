@@ -1,52 +1,86 @@
 //! What was asked for lately, decoded. The tree has all of it as well, so any of it may be let go at any time but
 //! between being recalled and being used.
+//!
+//! What a look-up costs is the memory that it touches. So things stand in the order in which they came, the table that
+//! finds them has nothing but their numbers, and a step, which asks for one thing again and again, seeks it once.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use ahash::{AHashMap, RandomState};
+use ahash::RandomState;
+use hashbrown::HashTable;
 
-/// So that none of them takes long to grow.
-const TABLES: usize = 64;
+/// Things in one allocation.
+const TOGETHER: usize = 32;
 
 pub(super) struct Recent<K, V> {
     hasher: RandomState,
-    tables: Vec<AHashMap<K, Kept<V>>>,
-    /// In which they are looked at, whether they may go.
-    order: VecDeque<K>,
+    table: HashTable<Ticket>,
+    /// In this order they are looked at, whether they may go.
+    queue: Queue<Kept<K, V>>,
+    /// The number of what was found or kept last.
+    last: Cell<u32>,
     bytes: u64,
 }
 
-struct Kept<V> {
+/// With the hash, so that the table grows without a look at the things.
+struct Ticket {
+    hash: u32,
+    number: u32,
+}
+
+struct Kept<K, V> {
+    key: K,
     value: V,
+    hash: u32,
     bytes: u32,
     /// Whether it was recalled again since it was last looked at.
     used: Cell<bool>,
 }
 
+/// The table uses both ends of a hash.
+fn widened(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash)
+}
+
 impl<K: Hash + Eq + Clone + Debug, V> Recent<K, V> {
-    /// Tables in which things come and go are filled to a third.
-    const PLACE_BYTES: usize = 3 * size_of::<(K, Kept<V>)>() + 2 * size_of::<K>();
+    /// A table in which things come and go is filled to a quarter at least.
+    const PLACE_BYTES: usize = size_of::<Kept<K, V>>() + 4 * (size_of::<Ticket>() + 1);
 
     pub(super) fn new(salt: u64) -> Self {
-        let hasher = |seed| RandomState::with_seeds(salt, seed, !salt, !seed);
-        let tables = (0..TABLES).map(|_| AHashMap::with_hasher(hasher(1))).collect();
-        Self { hasher: hasher(2), tables, order: VecDeque::new(), bytes: 0 }
+        let hasher = RandomState::with_seeds(salt, 1, !salt, !1);
+        Self { hasher, table: HashTable::new(), queue: Queue::new(), last: Cell::new(0), bytes: 0 }
     }
 
-    fn table_of(&self, key: &K) -> usize {
-        self.hasher.hash_one(key) as usize % TABLES
+    fn hash(&self, key: &K) -> u32 {
+        self.hasher.hash_one(key) as u32
+    }
+
+    fn is_at(&self, key: &K, number: u32) -> bool {
+        self.queue.get(number).is_some_and(|kept| kept.key == *key)
+    }
+
+    fn seek(&self, key: &K) -> Option<u32> {
+        let hash = self.hash(key);
+        let is_it = |ticket: &Ticket| ticket.hash == hash && self.is_at(key, ticket.number);
+        self.last.set(self.table.find(widened(hash), is_it)?.number);
+        Some(self.last.get())
+    }
+
+    fn number_of(&self, key: &K) -> Option<u32> {
+        Some(self.last.get()).filter(|last| self.is_at(key, *last)).or_else(|| self.seek(key))
     }
 
     pub(super) fn get(&self, key: &K) -> Option<&V> {
-        self.tables[self.table_of(key)].get(key).map(|kept| &kept.value)
+        self.queue.get(self.number_of(key)?).map(|kept| &kept.value)
     }
 
     /// Whether it is here. Then it stays a while longer.
     pub(super) fn renew(&self, key: &K) -> bool {
-        self.tables[self.table_of(key)].get(key).map(|kept| kept.used.set(true)).is_some()
+        let kept = self.seek(key).and_then(|number| self.queue.get(number));
+        kept.map(|kept| kept.used.set(true)).is_some()
     }
 
     pub(super) fn recalled(&self, key: &K) -> &V {
@@ -54,22 +88,23 @@ impl<K: Hash + Eq + Clone + Debug, V> Recent<K, V> {
     }
 
     pub(super) fn recalled_mut(&mut self, key: &K) -> &mut V {
-        let table = self.table_of(key);
-        &mut self.tables[table].get_mut(key).expect("it was recalled").value
+        let kept = self.number_of(key).and_then(|number| self.queue.get_mut(number));
+        &mut kept.expect("it was recalled").value
     }
 
     /// Keeps a value that points to `bytes` more.
     pub(super) fn keep(&mut self, key: &K, value: V, bytes: usize) {
-        let (table, bytes) = (self.table_of(key), (Self::PLACE_BYTES + bytes) as u32);
-        let kept = Kept { value, bytes, used: Cell::new(false) };
+        let bytes = (Self::PLACE_BYTES + bytes) as u32;
         self.bytes += u64::from(bytes);
-        match self.tables[table].get_mut(key) {
-            Some(place) => self.bytes -= u64::from(std::mem::replace(place, kept).bytes),
-            None => {
-                self.tables[table].insert(key.clone(), kept);
-                self.order.push_back(key.clone());
-            }
+        if let Some(kept) = self.number_of(key).and_then(|number| self.queue.get_mut(number)) {
+            self.bytes -= u64::from(kept.bytes);
+            (kept.value, kept.bytes, kept.used) = (value, bytes, Cell::new(false));
+            return;
         }
+        let (hash, used) = (self.hash(key), Cell::new(false));
+        let number = self.queue.push(Kept { key: key.clone(), value, hash, bytes, used });
+        self.table.insert_unique(widened(hash), Ticket { hash, number }, |it| widened(it.hash));
+        self.last.set(number);
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -83,17 +118,71 @@ impl<K: Hash + Eq + Clone + Debug, V> Recent<K, V> {
         count: usize,
         may_go: impl Fn(&V) -> bool,
     ) -> bool {
-        for _ in 0..count.min(2 * self.order.len()) {
-            let Some(key) = self.order.pop_front_if(|_| self.bytes > limit) else { break };
-            let table = self.table_of(&key);
-            let kept = &self.tables[table][&key];
+        for _ in 0..count.min(2 * self.table.len()) {
+            if self.bytes <= limit {
+                break;
+            }
+            let (number, kept) = self.queue.pop().expect("something takes these bytes");
+            let found = self.table.find_entry(widened(kept.hash), |it| it.number == number);
+            let Ok(mut ticket) = found else { unreachable!("{:?} has a ticket", kept.key) };
             if kept.used.take() || !may_go(&kept.value) {
-                self.order.push_back(key);
+                ticket.get_mut().number = self.queue.push(kept);
             } else {
                 self.bytes -= u64::from(kept.bytes);
-                self.tables[table].remove(&key);
+                ticket.remove();
             }
         }
         self.bytes > limit
+    }
+}
+
+/// Things by numbers that go round. It grows and shrinks without moving any.
+struct Queue<T> {
+    chunks: VecDeque<Vec<Option<T>>>,
+    /// The numbers of the oldest, and of the one to come.
+    first: u32,
+    next: u32,
+}
+
+impl<T> Queue<T> {
+    fn new() -> Self {
+        // So that numbers go round in every test, and not for the first time after months.
+        let first = (4 * TOGETHER as u32).wrapping_neg();
+        Self { chunks: VecDeque::new(), first, next: first }
+    }
+
+    fn place(&self, number: u32) -> (usize, usize) {
+        let at = number.wrapping_sub(self.first) as usize + self.first as usize % TOGETHER;
+        (at / TOGETHER, at % TOGETHER)
+    }
+
+    fn get(&self, number: u32) -> Option<&T> {
+        let (chunk, at) = self.place(number);
+        self.chunks.get(chunk)?.get(at)?.as_ref()
+    }
+
+    fn get_mut(&mut self, number: u32) -> Option<&mut T> {
+        let (chunk, at) = self.place(number);
+        self.chunks.get_mut(chunk)?.get_mut(at)?.as_mut()
+    }
+
+    fn push(&mut self, thing: T) -> u32 {
+        let (number, (chunk, at)) = (self.next, self.place(self.next));
+        if at == 0 {
+            self.chunks.push_back(Vec::with_capacity(TOGETHER));
+        }
+        self.chunks[chunk].push(Some(thing));
+        self.next = number.wrapping_add(1);
+        number
+    }
+
+    fn pop(&mut self) -> Option<(u32, T)> {
+        let (number, (_, at)) = (self.first, self.place(self.first));
+        let thing = self.chunks.front_mut()?.get_mut(at)?.take()?;
+        if at + 1 == TOGETHER {
+            self.chunks.pop_front();
+        }
+        self.first = number.wrapping_add(1);
+        Some((number, thing))
     }
 }

@@ -79,10 +79,10 @@ pub(super) fn table_of(state: &KeyState) -> Option<Table> {
     (!state.is_empty()).then(|| if state.is_spent() { Table::Spent } else { Table::Keys })
 }
 
-pub(super) fn marks_of_key(key: &Key, state: &KeyState) -> Marks {
+/// The tables by which keys are found, and whether one with such a state stands in them.
+pub(super) fn marks_of_key(state: &KeyState) -> [(Table, bool); 2] {
     let is_pending = state.head().is_some_and(|(_, record)| record.is_pending());
-    let tables = [(!state.is_settled(), Table::Unsettled), (is_pending, Table::Pending)];
-    tables.iter().filter(|(is, _)| *is).map(|(_, table)| table.subject(key.as_bytes())).collect()
+    [(Table::Unsettled, !state.is_settled()), (Table::Pending, is_pending)]
 }
 
 /// The key that a row is about.

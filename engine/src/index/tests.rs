@@ -336,6 +336,6 @@ fn an_audit_finds_what_does_not_agree() {
         finding(|index| drop(index.unname(PayloadId(7), &key("k"), false))).contains("Payloads")
     );
     let unmarked =
-        finding(|index| index.tree.set(Table::Unsettled.subject(key("k").as_bytes()), true, None));
+        finding(|index| index.tree.set(&Table::Unsettled.subject(key("k").as_bytes()), true, None));
     assert!(unmarked.contains("Unsettled"));
 }

@@ -95,11 +95,10 @@ impl Layout {
         out.put_slice(&self.order);
     }
 
-    /// The layout in `bytes`, or what is wrong with it.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let bytes: &[u8; PAYLOAD_BYTES] =
-            bytes.try_into().map_err(|_| Malformed("payload length"))?;
-        let layout = Self {
+    /// The layout in bytes that were decoded before.
+    #[inline]
+    pub(super) fn read(bytes: &[u8]) -> Self {
+        Self {
             payload: PayloadId(read_u128(bytes, 0)),
             bytes: read_u64(bytes, 16),
             codec: bytes[24],
@@ -109,7 +108,14 @@ impl Layout {
             set: read_u16(bytes, 32),
             part: read_u16(bytes, 34),
             order: bytes[40..56].try_into().expect("sixteen bytes"),
-        };
+        }
+    }
+
+    /// The layout in `bytes`, or what is wrong with it.
+    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        let bytes: &[u8; PAYLOAD_BYTES] =
+            bytes.try_into().map_err(|_| Malformed("payload length"))?;
+        let layout = Self::read(bytes);
         let shards = layout.shards();
         if bytes[27] != 0 || read_u32(bytes, 36) != 0 {
             return Err(Malformed("reserved bits"));

@@ -78,7 +78,7 @@ impl Writer {
 }
 
 /// Bytes with which both begin.
-fn shared(one: &[u8], other: &[u8]) -> usize {
+pub(super) fn shared(one: &[u8], other: &[u8]) -> usize {
     let words = one.chunks_exact(8).zip(other.chunks_exact(8));
     let same = 8 * words.take_while(|(one, other)| read_u64(one, 0) == read_u64(other, 0)).count();
     same + one[same..].iter().zip(&other[same..]).take_while(|(one, other)| one == other).count()

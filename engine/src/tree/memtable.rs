@@ -1,101 +1,112 @@
 //! The rows that changed since a checkpoint, in memory.
+//!
+//! Invariant: a row stands in the first bundle of its table whose bound is not before its subject. The bound of the last
+//! one is behind all subjects of the table, and only that one may be empty.
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
 
+use super::bundle::Bundle;
 use super::{Row, Subject, Table};
 
-/// Memory of a row beside its bytes: its place in a node, of which two thirds are filled, and what allocations round up.
+/// Memory of a row beside its bytes: its spot, room to grow, its share of the bundle, and what allocations round up.
 const ROW_BYTES: u64 = 112;
 
 #[derive(Default)]
 pub struct Memtable {
     /// Apart, so that the small ones, in which rows come and go, are soon searched.
-    tables: [BTreeMap<Subject, Change>; Table::ALL.len()],
+    tables: [BTreeMap<Subject, Bundle>; Table::ALL.len()],
     /// Of subjects and values.
     bytes: u64,
     rows: u64,
     shadowing: u64,
 }
 
-struct Change {
-    value: Option<Box<[u8]>>,
-    shadows: bool,
-}
-
 /// Rows of one table, in order.
 pub struct Rows<'a> {
-    range: btree_map::Range<'a, Subject, Change>,
-    given: usize,
+    bundle: Option<&'a Bundle>,
+    next: usize,
+    following: btree_map::Range<'a, Subject, Bundle>,
 }
-
-/// Rows lie all over memory. So many are touched at once, for the processor to fetch them side by side.
-const AHEAD: usize = 16;
 
 impl<'a> Iterator for Rows<'a> {
     type Item = Row<'a>;
 
     #[inline]
     fn next(&mut self) -> Option<Row<'a>> {
-        self.given += 1;
-        if self.given.is_multiple_of(AHEAD) {
-            let mut touched = 0;
-            for Row { subject, value, .. } in self.range.clone().take(AHEAD).map(row) {
-                let value = value.filter(|value| !value.is_empty()).unwrap_or(subject);
-                touched |= subject[0] | value[0] | value[value.len() - 1];
-            }
-            std::hint::black_box(touched);
+        while self.next == self.bundle?.rows() {
+            (self.bundle, self.next) = (self.following.next().map(|(_, bundle)| bundle), 0);
+            self.bundle?.touch();
         }
-        self.range.next().map(row)
+        self.next += 1;
+        self.bundle?.row(self.next - 1)
     }
-}
-
-#[inline]
-fn row<'a>((subject, change): (&'a Subject, &'a Change)) -> Row<'a> {
-    Row { subject, value: change.value.as_deref(), shadows: change.shadows }
 }
 
 fn length(value: Option<&[u8]>) -> u64 {
     value.map_or(0, <[u8]>::len) as u64
 }
 
+fn from_on(subject: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    (Bound::Included(subject), Bound::Unbounded)
+}
+
 impl Memtable {
+    fn bundles_from(&self, subject: &[u8]) -> btree_map::Range<'_, Subject, Bundle> {
+        self.tables[usize::from(subject[0])].range::<[u8], _>(from_on(subject))
+    }
+
     pub fn get(&self, subject: &[u8]) -> Option<Row<'_>> {
-        self.tables[usize::from(subject[0])].get_key_value(subject).map(row)
+        let (_, bundle) = self.bundles_from(subject).next()?;
+        bundle.row(bundle.find(subject).ok()?)
     }
 
     /// The rows from `subject` to the end of its table.
     pub fn from(&self, subject: &[u8]) -> Rows<'_> {
-        let range = (Bound::Included(subject), Bound::Unbounded);
-        Rows { range: self.tables[usize::from(subject[0])].range::<[u8], _>(range), given: 0 }
+        let mut following = self.bundles_from(subject);
+        let bundle = following.next().map(|(_, bundle)| bundle);
+        let (Ok(next) | Err(next)) = bundle.map_or(Ok(0), |bundle| bundle.find(subject));
+        Rows { bundle, next, following }
     }
 
     pub fn rows(&self) -> impl Iterator<Item = Row<'_>> {
         Table::ALL.iter().flat_map(|table| self.from(&[*table as u8]))
     }
 
-    pub(super) fn set(&mut self, subject: Subject, had: bool, value: Option<&[u8]>) {
-        let subject_bytes = subject.len() as u64;
+    pub(super) fn set(&mut self, subject: &[u8], had: bool, value: Option<&[u8]>) {
+        let (bundles, end) = (&mut self.tables[usize::from(subject[0])], [subject[0] + 1]);
+        if bundles.is_empty() {
+            bundles.insert(Subject::from_slice(&end), Bundle::default());
+        }
+        let found = bundles.range_mut::<[u8], _>(from_on(subject)).next();
+        let (bound, bundle) = found.expect("the last one takes what no other does");
         self.bytes += length(value);
-        match self.tables[usize::from(subject[0])].entry(subject) {
-            btree_map::Entry::Vacant(place) => {
-                place.insert(Change { value: value.map(Box::from), shadows: had });
-                self.bytes += subject_bytes;
+        match bundle.find(subject) {
+            Err(number) => {
+                bundle.insert(number, Row { subject, value, shadows: had });
+                self.bytes += subject.len() as u64;
                 self.rows += 1;
                 self.shadowing += u64::from(had);
             }
-            btree_map::Entry::Occupied(mut place) => {
-                let before = place.get().value.as_deref();
-                assert_eq!(before.is_some(), had, "row {:?} is not as believed", place.key());
+            Ok(number) => {
+                let Row { value: before, shadows, .. } = bundle.row(number).expect("it was found");
+                assert_eq!(before.is_some(), had, "row {subject:?} is not as believed");
                 self.bytes -= length(before);
-                if value.is_some() || place.get().shadows {
-                    place.get_mut().value = value.map(Box::from);
+                if value.is_some() || shadows {
+                    bundle.replace(number, Row { subject, value, shadows });
                 } else {
-                    place.remove();
-                    self.bytes -= subject_bytes;
+                    bundle.remove(number);
+                    self.bytes -= subject.len() as u64;
                     self.rows -= 1;
                 }
             }
+        }
+        if let Some(half) = bundle.halve_if_full() {
+            let last = half.row(half.rows() - 1).expect("it has rows");
+            bundles.insert(Subject::from_slice(last.subject), half);
+        } else if bundle.rows() == 0 && bound[..] != end {
+            let bound = bound.clone();
+            bundles.remove(&bound);
         }
     }
 
@@ -109,9 +120,47 @@ impl Memtable {
         self.shadowing
     }
 
-    /// Forgets `count` rows. Says whether there may be more.
-    pub fn forget(&mut self, count: usize) -> bool {
-        let rows = self.tables.iter_mut().flat_map(|rows| std::iter::from_fn(|| rows.pop_last()));
-        rows.take(count).count() == count
+    /// Forgets some `count` rows. Says whether there may be more.
+    pub fn forget(&mut self, mut count: usize) -> bool {
+        let tables = self.tables.iter_mut();
+        tables.flat_map(|bundles| std::iter::from_fn(|| bundles.pop_first())).any(|(_, bundle)| {
+            count = count.saturating_sub(bundle.rows());
+            count == 0
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::Prng;
+
+    /// Names of few letters begin alike, and end where others go on with zeros.
+    #[test]
+    fn rows_come_and_go_as_in_an_ordered_map() {
+        let (mut memtable, mut model) = (Memtable::default(), BTreeMap::new());
+        let mut prng = Prng::new(1);
+        let mut below = |end| prng.index(end);
+        for step in 0..60_000 {
+            let name: Vec<u8> = (0..below(14)).map(|_| [0, 0, 0, 1, 255][below(5)]).collect();
+            let mut subject = Table::Spent.subject(&name);
+            let next = model.range(subject.clone()..).next().or(model.first_key_value());
+            let is_ebbing = step / 5000 % 2 == 1;
+            if let Some((next, _)) = next.filter(|_| is_ebbing) {
+                subject.clone_from(next);
+            }
+            let length = if below(200) == 0 { 20_000 } else { [0, 1, 90, 700][below(4)] };
+            let value = (is_ebbing == (below(8) == 0)).then(|| vec![step as u8; length]);
+            let before: Option<Vec<u8>> = model.remove(&subject);
+            assert_eq!(memtable.get(&subject).and_then(|row| row.value), before.as_deref());
+            if before.is_some() || value.is_some() {
+                memtable.set(&subject, before.is_some(), value.as_deref());
+            }
+            model.extend(Some(subject.clone()).zip(value));
+            let rows = memtable.from(&subject).map(|row| (row.subject, row.value));
+            let wanted = model.range(subject..).map(|(it, value)| (&it[..], Some(&value[..])));
+            assert!(rows.take(60).eq(wanted.take(60)), "step {step}");
+            assert!(memtable.tables[Table::Spent as usize].len() <= model.len() + 1);
+        }
     }
 }

@@ -81,7 +81,7 @@ impl World {
 
     fn set(&mut self, subject: Subject, value: Option<Vec<u8>>) {
         let had = self.model.remove(&subject).is_some();
-        self.tree.set(subject.clone(), had, value.as_deref());
+        self.tree.set(&subject, had, value.as_deref());
         self.model.extend(value.map(|value| (subject, value)));
     }
 
