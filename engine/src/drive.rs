@@ -492,14 +492,18 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             if let Some(error) = self.checkpoints.recent_failure(self.runtime.now()) {
                 return Err(error);
             }
-            self.start_checkpoint();
+            if !self.is_making_room() {
+                self.start_checkpoint();
+            }
             self.journal.room_after(seen).await?;
         }
     }
 
-    /// `None`: not before a checkpoint. Where these fail, only the journal is a limit: deletions may make room.
+    /// `None`: not before a checkpoint or a merge. Where checkpoints fail, only the journal is a limit: deletions may
+    /// make room.
     fn try_reserve(&self, entries: usize, bytes: usize) -> Result<Option<Reservation<R, S>>> {
-        match self.state.borrow().index.is_overfull() && self.checkpoints.failure().is_none() {
+        let waits = self.state.borrow().index.is_overfull() || self.is_making_room();
+        match waits && self.checkpoints.failure().is_none() {
             true => Ok(None),
             false => self.journal.try_reserve(entries, bytes),
         }

@@ -36,7 +36,7 @@ use run::{Run, Runs};
 use smallvec::SmallVec;
 
 use crate::format::{Extent, MalformedEntry};
-use crate::units::BlockIndex;
+use crate::units::{BlockCount, BlockIndex};
 
 /// What a row is about: the number of its table, and a name within that.
 pub type Subject = SmallVec<[u8; 64]>;
@@ -219,12 +219,16 @@ impl Tree {
     }
 
     /// The run that is to be merged into next, if any is: see [`Runs::next_merge`].
-    pub fn next_merge(&mut self) -> Option<usize> {
-        self.runs.next_merge()
+    pub fn next_merge(&mut self, is_full: bool) -> Option<usize> {
+        self.runs.next_merge(is_full)
     }
 
     /// A step of the merge into run `number` has made `piece` of everything before `rest`.
     pub fn note_merged(&mut self, number: usize, piece: Option<Rc<Piece>>, rest: Option<Subject>) {
+        if number == 0 && rest.is_none() {
+            // Their rows went with this merge, and they would keep out gaps that save something.
+            self.gaps.take();
+        }
         for passed in self.runs.note_merged(number, piece, rest) {
             self.retire(&passed);
         }
@@ -243,6 +247,9 @@ impl Tree {
 
     pub fn retired(&self) -> &[Extent] {
         &self.retired
+    }
+    pub fn retired_blocks(&self) -> BlockCount {
+        BlockCount(self.retired.iter().map(|extent| extent.length.0).sum())
     }
     /// A manifest is durable that was made when `count` pieces were retired: their room may be given up.
     pub fn take_retired(&mut self, count: usize) -> Vec<Extent> {

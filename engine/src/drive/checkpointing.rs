@@ -73,7 +73,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) fn tidy_up(self: &Rc<Self>) {
         let state = self.state.borrow();
         let tree = &state.index.tree;
-        let retired: u64 = tree.retired().iter().map(|extent| extent.length.0).sum();
+        let retired = tree.retired_blocks().0;
         let is_much = retired >= state.segments.segment_length().0;
         let is_littered = tree.memtable().shadowing() >= LITTER.0
             || retired >= LITTER.1
@@ -125,6 +125,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         switching.await.inspect_err(|error| self.fence(error.clone()))?;
         self.state.borrow_mut().switch_to(&superblock, frames, retired);
+        self.state.borrow_mut().segments.collect(self.journal.durable_reached());
         self.journal.release(boundary);
         Ok(())
     }
@@ -150,7 +151,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return self.write_former(checkpoint, frames).await;
         }
         superblock.format = FORMAT;
-        let most = MANIFEST_BYTES_PER_BLOCK * superblock.regions.segment_length.0 as usize;
+        let most = self.state.borrow().manifest_bytes_of_frame();
         let (mut rest, mut next) = (self.state.borrow().index.tree.runs().encode(), None);
         loop {
             let body = linked(&rest.split_off(rest.len().saturating_sub(most)), next);
@@ -188,6 +189,16 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 }
 
 impl State {
+    fn manifest_bytes_of_frame(&self) -> usize {
+        MANIFEST_BYTES_PER_BLOCK * self.segments.segment_length().0 as usize
+    }
+
+    /// Of the next manifest, less one frame.
+    pub(super) fn manifest_blocks(&self) -> BlockCount {
+        let most = self.manifest_bytes_of_frame();
+        BlockCount((self.index.tree.runs().encoded_bytes() / most) as u64 * frame_blocks(most).0)
+    }
+
     fn next_checkpoint(&mut self) -> u64 {
         self.checkpoints += 1;
         self.checkpoints

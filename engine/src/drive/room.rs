@@ -1,7 +1,13 @@
 //! Room on the drive: found, grown, measured anew, and kept free for what must always be possible.
+//!
+//! A deletion adds up to twice as much to the index as its key has there, and only a merge takes both away. Deletions
+//! may come faster than that, so no reserve alone is enough. Instead the room for a merge of all runs is kept. A drive
+//! that is full begins that merge early, and changes wait for it rather than take its room. Afterwards the index is
+//! about as long as before: a settled tombstone is no longer than the record that it replaces.
 
 use std::rc::Rc;
 
+use super::runs::RUNS;
 use super::{Drive, RETRY, State};
 use crate::error::{Error, Result};
 use crate::format::Extent;
@@ -11,6 +17,9 @@ use crate::units::BlockCount;
 
 /// Segments by which the storage is grown, at least and at most.
 const GROWTH_SEGMENTS: (usize, usize) = (1, 16);
+/// Segments that a merge takes before it gives as many back: each run has a first one and a present one of which only
+/// a part is done with.
+const MERGE_SEGMENTS: u64 = 2 * (RUNS.1 as u64 + 2);
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Asks `allocate` for room until there is some, growing the storage where that helps.
@@ -109,6 +118,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
+    /// Whether changes have to wait, since the index needs what room there is to get shorter.
+    pub(super) fn is_making_room(&self) -> bool {
+        self.is_writing_index() && self.state.borrow().is_cramped()
+    }
+
     pub(super) fn full(&self) -> Error {
         let state = self.state.borrow();
         Error::Full {
@@ -155,15 +169,39 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 }
 
 impl State {
-    /// Blocks that a merge leaves free, for the next checkpoint.
+    /// Blocks that a merge leaves free, for the next checkpoint; and for the manifest of one that is under way.
     pub(super) fn merge_reserve(&self) -> BlockCount {
         let changed = BlockCount::covering(self.index.changed_bytes());
-        BlockCount(changed.0 + self.segments.segment_length().0)
+        BlockCount(changed.0 + 2 * self.manifest_blocks().0 + self.segments.segment_length().0)
     }
 
-    /// Blocks kept free for checkpoints and merges: what repair and compaction must leave. To delete makes the index
-    /// grow before it makes it shrink.
+    /// Blocks with which a merge of all runs comes to its end.
+    fn room_to_merge(&self) -> BlockCount {
+        let segment = self.segments.segment_length().0;
+        let taken = self.index.tree.runs().blocks().0.min(MERGE_SEGMENTS * segment);
+        BlockCount(self.merge_reserve().0 + taken + segment)
+    }
+
+    /// Whether less than `wanted` is free, and the index is long enough for a merge to change that.
+    fn index_is_short_of(&self, wanted: BlockCount) -> bool {
+        let tree = &self.index.tree;
+        let blocks = tree.runs().blocks().0 + tree.retired_blocks().0;
+        self.segments.free() < wanted && 2 * blocks > self.segments.segment_length().0
+    }
+    pub(super) fn is_full_with_index(&self) -> bool {
+        self.index_is_short_of(self.put_reserve())
+    }
+    pub(super) fn is_cramped(&self) -> bool {
+        self.index_is_short_of(self.room_to_merge())
+    }
+
+    /// Blocks kept free for checkpoints and merges: what repair and compaction must leave. A long index may grow by
+    /// half, so that nobody has to wait for its merge.
     pub(crate) fn checkpoint_reserve(&self) -> BlockCount {
+        self.room_to_merge().max(self.room_to_grow())
+    }
+
+    fn room_to_grow(&self) -> BlockCount {
         let index = self.index.tree.runs().blocks();
         BlockCount(self.merge_reserve().0 + index.0 / 2 + self.segments.segment_length().0)
     }
@@ -177,7 +215,7 @@ impl State {
 
     /// Blocks kept free for deletes and repair as well: what a new object must leave.
     pub(crate) fn put_reserve(&self) -> BlockCount {
-        let reserve = self.checkpoint_reserve().0;
-        BlockCount(reserve + reserve / 2 + self.segments.segment_length().0)
+        let beyond = self.room_to_grow().0 / 2 + self.segments.segment_length().0;
+        BlockCount(self.checkpoint_reserve().0 + beyond)
     }
 }

@@ -1,13 +1,13 @@
 //! Writing the runs of the index, piece by piece, with turns for others in between: the one of a checkpoint, and in
 //! the background those that are merged ([`crate::tree::run`] says which).
 //!
-//! No request waits for a merge. One that falls behind takes longer turns; only where that does not help either,
-//! checkpoints wait, so that runs cannot become ever more.
+//! No request waits for a merge, but on a drive that is full ([`super::room`]). One that falls behind takes longer
+//! turns; only where that does not help either, checkpoints wait, so that runs cannot become ever more.
 
 use std::rc::Rc;
 
 use super::{Drive, State};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::Extent;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Stream;
@@ -18,7 +18,7 @@ use crate::tree::scan::{ROWS_AT_ONCE, Scan};
 use crate::units::BlockCount;
 
 /// Merges hurry where there are more runs than the first, and checkpoints wait where there are more than the second.
-const RUNS: (usize, usize) = (16, 48);
+pub(super) const RUNS: (usize, usize) = (16, 48);
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Writes what is frozen, if anything is. After a failure it stays so.
@@ -74,13 +74,26 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 drive.tidy_up();
             }
             drive.merge_steps.advance(drive.merge_steps.reached() + 1);
-            more.map(drop)
+            let state = drive.state.borrow();
+            let frees_room = state.is_cramped() && !state.index.tree.retired().is_empty();
+            drop(state);
+            match more {
+                // The checkpoint gives back what was merged, and has the merge go on.
+                Ok(false) | Err(Error::Full { .. })
+                    if frees_room && drive.check_sound().is_ok() =>
+                {
+                    drive.try_checkpoint();
+                    Ok(())
+                }
+                more => more.map(drop),
+            }
         });
     }
 
     /// One step of a merge. Says whether one was due.
     pub(super) async fn merge_a_piece(self: &Rc<Self>) -> Result<bool> {
-        let Some(number) = self.state.borrow_mut().index.tree.next_merge() else {
+        let is_full = self.state.borrow().is_full_with_index();
+        let Some(number) = self.state.borrow_mut().index.tree.next_merge(is_full) else {
             return Ok(false);
         };
         let (mut scan, mut merging) = (Scan::of_merge(number), Merging::new(self.builder()));

@@ -77,7 +77,7 @@ impl Gaps {
 
     /// In place of the one that saves least, if need be.
     fn keep(&mut self, gap: Gap) {
-        if gap.rows == 0 {
+        if gap.rows == 0 || gap.from == gap.until {
             return;
         }
         if self.0.len() == GAPS_MAX {

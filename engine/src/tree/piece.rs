@@ -17,6 +17,8 @@ use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 pub const BLOCKS_AT_ONCE: u32 = 32;
 /// A leaf takes another block rather than leave more than this part of itself empty.
 const WASTE: usize = 8;
+/// What a manifest has of a piece beside its last subject.
+const NUMBERS_BYTES_MAX: usize = 40;
 const WRONG: MalformedEntry = MalformedEntry("piece");
 
 /// Pages, with the blocks of their piece at which they begin.
@@ -205,6 +207,10 @@ impl Piece {
         let (length, start): (u32, u32) = (fields.number()?, fields.number()?);
         let end = start.checked_add(length).filter(|end| length > 0 && *end <= self.leaves_end);
         Ok(start..end.ok_or(WRONG)?)
+    }
+
+    pub(super) fn encoded_bytes_max(&self) -> usize {
+        NUMBERS_BYTES_MAX + self.last.len()
     }
 
     /// As a manifest has it.

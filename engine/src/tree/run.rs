@@ -20,6 +20,8 @@ const MERGED_AT_ONCE: u64 = 4;
 const GARBAGE: u64 = 5;
 /// And when scans have passed over so many times as much garbage as there are rows: that has cost what a merge does.
 const PASSED_OVER: u64 = 2;
+/// And on a drive that is full, when this part of their blocks has come since the first of them.
+const GROWTH: u64 = 16;
 
 /// Rows in order, each subject once.
 #[derive(Default, Debug)]
@@ -34,6 +36,8 @@ pub struct Run {
     blocks: u64,
     rows: u64,
     shadowing: u64,
+    /// Of its pieces in a manifest, at most.
+    encoded_bytes: usize,
 }
 
 impl Run {
@@ -48,6 +52,7 @@ impl Run {
         self.blocks += piece.extent().length.0;
         self.rows += piece.rows;
         self.shadowing += piece.shadowing;
+        self.encoded_bytes += piece.encoded_bytes_max();
         self.pieces.push_back(piece);
     }
 
@@ -57,6 +62,7 @@ impl Run {
         self.blocks -= piece.extent().length.0;
         self.rows -= piece.rows;
         self.shadowing -= piece.shadowing;
+        self.encoded_bytes -= piece.encoded_bytes_max();
         Some(piece)
     }
 
@@ -116,9 +122,9 @@ impl Runs {
     }
 
     /// Begins a merge if one is due, and says which is to make a step: the one that began last.
-    pub(super) fn next_merge(&mut self) -> Option<usize> {
+    pub(super) fn next_merge(&mut self, is_full: bool) -> Option<usize> {
         let last = self.all.iter().rposition(|run| run.sources > 0);
-        let Some(first) = self.due(last.map_or(0, |last| self.sources(last).end)) else {
+        let Some(first) = self.due(last.map_or(0, |last| self.sources(last).end), is_full) else {
             return last;
         };
         self.all.insert(first, Run { sources: self.all.len() - first, ..Run::default() });
@@ -133,9 +139,16 @@ impl Runs {
         self.all.len() > 1 && (shadowing * GARBAGE >= rows || is_in_the_way)
     }
 
+    /// By blocks, since the few rows that are garbage may be the long ones.
+    fn may_shrink(&self) -> bool {
+        let later = || self.all.iter().skip(1);
+        let blocks: u64 = later().map(|run| run.blocks).sum();
+        later().any(|run| run.shadowing > 0) && blocks * GROWTH >= self.blocks().0
+    }
+
     /// The first of the runs from `free` on that is worth merging with all behind it.
-    fn due(&self, free: usize) -> Option<usize> {
-        if free == 0 && self.are_littered() {
+    fn due(&self, free: usize, is_full: bool) -> Option<usize> {
+        if free == 0 && (self.are_littered() || (is_full && self.may_shrink())) {
             return Some(0);
         }
         let last = self.all.len().checked_sub(MERGED_AT_ONCE as usize)?;
@@ -172,6 +185,11 @@ impl Runs {
             passed.extend(std::iter::from_fn(|| run.pop_passed()));
         }
         passed
+    }
+
+    /// The length of [`Self::encode`], about.
+    pub fn encoded_bytes(&self) -> usize {
+        self.all.iter().map(|run| run.from.len() + run.encoded_bytes).sum()
     }
 
     /// As a manifest has them.

@@ -152,7 +152,7 @@ impl World {
 
     /// Says whether there was something to do.
     fn merge(&mut self, shape: Shape) -> bool {
-        let Some(number) = self.tree.next_merge() else { return false };
+        let Some(number) = self.tree.next_merge(false) else { return false };
         let (mut scan, mut merging) = (Scan::of_merge(number), Merging::new(self.builder(shape)));
         self.walk(&mut scan, &mut |row| Ok(merging.visit(row)));
         let piece = self.place(merging.end());

@@ -6,6 +6,7 @@ mod client;
 mod crash;
 mod duties;
 mod faults;
+mod full;
 mod many;
 mod model;
 mod purge;
