@@ -2,9 +2,10 @@
 //! later version adds variants behind those that are there, no larger than these, and sends them to nobody who
 //! speaks an earlier one.
 //!
-//! Packing shares keys, records and small shards with what it packs; opening shares them with the body
-//! that arrived. Payload does not stand in bodies: a request or reply says how many blocks of it are its
-//! own, in the order in which they stand in the frame.
+//! Packing shares keys, records and small shards with what it packs; opening shares small shards with the body that
+//! arrived, and copies keys and records: a drive remembers these, and each would keep a whole body in memory.
+//! Payload does not stand in bodies: a request or reply says how many blocks of it are its own, in the order in which
+//! they stand in the frame.
 
 mod call;
 mod parts;

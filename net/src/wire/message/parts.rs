@@ -37,12 +37,12 @@ pub(super) fn bytes(body: &Bytes, part: &ArchivedVec<u8>) -> Bytes {
     if part.is_empty() { Bytes::new() } else { body.slice_ref(part) }
 }
 
-pub(super) fn key(body: &Bytes, part: &ArchivedVec<u8>) -> Result<units::Key, Malformed> {
-    units::Key::from_stored(bytes(body, part)).ok_or(Malformed("a key"))
+pub(super) fn key(part: &ArchivedVec<u8>) -> Result<units::Key, Malformed> {
+    units::Key::from_stored(Bytes::copy_from_slice(part)).ok_or(Malformed("a key"))
 }
 
-pub(super) fn record(body: &Bytes, part: &ArchivedVec<u8>) -> Result<Record, Malformed> {
-    Record::decode(bytes(body, part)).map_err(|malformed| Malformed(malformed.0))
+pub(super) fn record(part: &ArchivedVec<u8>) -> Result<Record, Malformed> {
+    Record::decode(Bytes::copy_from_slice(part)).map_err(|malformed| Malformed(malformed.0))
 }
 
 pub(super) fn pack_key(key: &units::Key) -> Bytes {
@@ -144,8 +144,8 @@ impl From<(units::Ballot, Record)> for Accepted {
 
 impl Open for ArchivedAccepted {
     type Meaning = (units::Ballot, Record);
-    fn open(&self, body: &Bytes) -> Result<Self::Meaning, Malformed> {
-        Ok((self.ballot.get(), record(body, &self.record)?))
+    fn open(&self, _: &Bytes) -> Result<Self::Meaning, Malformed> {
+        Ok((self.ballot.get(), record(&self.record)?))
     }
 }
 
@@ -279,10 +279,10 @@ impl From<engine::ListAfter> for ListAfter {
 
 impl Open for ArchivedListAfter {
     type Meaning = engine::ListAfter;
-    fn open(&self, body: &Bytes) -> Result<Self::Meaning, Malformed> {
+    fn open(&self, _: &Bytes) -> Result<Self::Meaning, Malformed> {
         Ok(match self {
-            Self::Key(part) => engine::ListAfter::Key(key(body, part)?),
-            Self::Prefix(part) => engine::ListAfter::Prefix(key(body, part)?),
+            Self::Key(part) => engine::ListAfter::Key(key(part)?),
+            Self::Prefix(part) => engine::ListAfter::Prefix(key(part)?),
         })
     }
 }

@@ -256,7 +256,7 @@ impl ArchivedReply {
             Self::RangeHash { hash, is_settled, next } => To::RangeHash(engine::RangeHash {
                 hash: hash.to_native(),
                 is_settled: *is_settled,
-                next: next.as_ref().map(|next| key(body, next)).transpose()?,
+                next: next.as_ref().map(key).transpose()?,
             }),
             Self::Orphans { entries, more } => {
                 To::Orphans { entries: entries.open(body)?, more: *more }
@@ -293,7 +293,7 @@ impl Open for ArchivedRefusal {
         Ok(match self {
             Self::Promised(ballot) => To::Promised(ballot.get()),
             Self::Taken => To::Taken,
-            Self::Passed(slot, value) => To::Passed(slot.get()?, record(body, value)?),
+            Self::Passed(slot, value) => To::Passed(slot.get()?, record(value)?),
             Self::BaseUnknown => To::BaseUnknown,
             Self::OldEpoch(map) => To::OldEpoch(Box::new(map.open(body)?)),
             Self::NewEpoch(epoch) => To::NewEpoch(Epoch(epoch.to_native())),
@@ -333,7 +333,7 @@ impl From<engine::ListEntry> for ListEntry {
 impl Open for ArchivedListEntry {
     type Meaning = engine::ListEntry;
     fn open(&self, body: &Bytes) -> Result<Self::Meaning, Malformed> {
-        let key = key(body, &self.key)?;
+        let key = key(&self.key)?;
         let group_bytes = self.group_bytes.as_ref().map(|bytes| bytes.to_native());
         let within = basalt_engine::units::KEY_PREFIX_BYTES..=key.as_bytes().len();
         if group_bytes.is_some_and(|bytes| !within.contains(&(bytes as usize))) {
@@ -356,11 +356,11 @@ impl From<engine::ListedSlot> for ListedSlot {
 
 impl Open for ArchivedListedSlot {
     type Meaning = engine::ListedSlot;
-    fn open(&self, body: &Bytes) -> Result<Self::Meaning, Malformed> {
+    fn open(&self, _: &Bytes) -> Result<Self::Meaning, Malformed> {
         Ok(engine::ListedSlot {
             slot: self.slot.get()?,
             certified: self.certified,
-            accepted: self.accepted.as_ref().map(|value| record(body, value)).transpose()?,
+            accepted: self.accepted.as_ref().map(record).transpose()?,
         })
     }
 }
@@ -379,9 +379,9 @@ impl From<engine::ScanEntry> for ScanEntry {
 
 impl Open for ArchivedScanEntry {
     type Meaning = engine::ScanEntry;
-    fn open(&self, body: &Bytes) -> Result<Self::Meaning, Malformed> {
+    fn open(&self, _: &Bytes) -> Result<Self::Meaning, Malformed> {
         Ok(engine::ScanEntry {
-            key: key(body, &self.key)?,
+            key: key(&self.key)?,
             slot: self.slot.get()?,
             certified: self.certified,
             settled: self.settled,
@@ -405,10 +405,10 @@ impl From<engine::Orphan> for Orphan {
 
 impl Open for ArchivedOrphan {
     type Meaning = engine::Orphan;
-    fn open(&self, body: &Bytes) -> Result<Self::Meaning, Malformed> {
+    fn open(&self, _: &Bytes) -> Result<Self::Meaning, Malformed> {
         Ok(engine::Orphan {
             payload: PayloadId(self.payload.to_native()),
-            key: key(body, &self.key)?,
+            key: key(&self.key)?,
             operation: OperationId(self.operation.to_native()),
             former_life: self.former_life,
             sealed: self.sealed,

@@ -326,12 +326,10 @@ impl ArchivedRequest {
     ) -> Result<engine::Request, Malformed> {
         use engine::Request as To;
         Ok(match self {
-            Self::Digest { key: of, payload } => {
-                To::Digest { key: key(body, of)?, payload: *payload }
-            }
+            Self::Digest { key: of, payload } => To::Digest { key: key(of)?, payload: *payload },
             Self::Prepare { epoch, key: of, slot, ballot, base } => To::Prepare {
                 epoch: Epoch(epoch.to_native()),
-                key: key(body, of)?,
+                key: key(of)?,
                 slot: slot.get()?,
                 ballot: ballot.get(),
                 base: base.as_ref().map(|base| base.get()).transpose()?,
@@ -339,37 +337,37 @@ impl ArchivedRequest {
             Self::Accept { epoch, key: of, slot, ballot, base, record: value, copy, fresh } => {
                 To::Accept {
                     epoch: Epoch(epoch.to_native()),
-                    key: key(body, of)?,
+                    key: key(of)?,
                     slot: slot.get()?,
                     ballot: ballot.get(),
                     base: base.as_ref().map(|base| base.get()).transpose()?,
-                    record: record(body, value)?,
+                    record: record(value)?,
                     copy: copy.open(body)?,
                     fresh: *fresh,
                 }
             }
             Self::Learn { epoch, key: of, slot, record: value, copy } => To::Learn {
                 epoch: Epoch(epoch.to_native()),
-                key: key(body, of)?,
+                key: key(of)?,
                 slot: slot.get()?,
-                record: record(body, value)?,
+                record: record(value)?,
                 copy: copy.open(body)?,
             },
             Self::Certify { key: of, certificate, settled, listed } => To::Certify {
-                key: key(body, of)?,
+                key: key(of)?,
                 certificate: certificate.get()?,
                 settled: *settled,
                 listed: payloads(listed),
             },
             Self::Abandon { epoch, key: of, slot, ballot } => To::Abandon {
                 epoch: Epoch(epoch.to_native()),
-                key: key(body, of)?,
+                key: key(of)?,
                 slot: slot.get()?,
                 ballot: ballot.get(),
             },
             Self::StageOpen { payload, key: of, operation, length_blocks } => To::StageOpen {
                 payload: PayloadId(payload.to_native()),
-                key: key(body, of)?,
+                key: key(of)?,
                 operation: OperationId(operation.to_native()),
                 length_blocks: length_blocks.to_native(),
             },
@@ -383,7 +381,7 @@ impl ArchivedRequest {
             }
             Self::StageSmall { payload, key: of, operation, shard } => To::StageSmall {
                 payload: PayloadId(payload.to_native()),
-                key: key(body, of)?,
+                key: key(of)?,
                 operation: OperationId(operation.to_native()),
                 shard: shard.open(body)?,
             },
@@ -400,20 +398,19 @@ impl ArchivedRequest {
             Self::Holds { payloads: of } => To::Holds { payloads: payloads(of) },
             Self::Keep { payloads: of } => To::Keep { payloads: payloads(of) },
             Self::DoubtShard { payload, key: of } => {
-                To::DoubtShard { payload: PayloadId(payload.to_native()), key: key(body, of)? }
+                To::DoubtShard { payload: PayloadId(payload.to_native()), key: key(of)? }
             }
             Self::List(list) => To::List(list.open(body)?),
             Self::Fingerprint(list) => To::Fingerprint(list.open(body)?),
-            Self::Scan { after, limit } => To::Scan {
-                after: after.as_ref().map(|after| key(body, after)).transpose()?,
-                limit: limit.to_native(),
-            },
+            Self::Scan { after, limit } => {
+                To::Scan { after: after.as_ref().map(key).transpose()?, limit: limit.to_native() }
+            }
             Self::HashRange { after, limit } => To::HashRange {
-                after: after.as_ref().map(|after| key(body, after)).transpose()?,
+                after: after.as_ref().map(key).transpose()?,
                 limit: limit.to_native(),
             },
             Self::Unsettled { after, limit } => To::Unsettled {
-                after: after.as_ref().map(|after| key(body, after)).transpose()?,
+                after: after.as_ref().map(key).transpose()?,
                 limit: limit.to_native(),
             },
             Self::Relocated { after, limit } => To::Relocated {
@@ -445,16 +442,16 @@ impl ArchivedRequest {
             Self::InstallMap { map } => To::InstallMap { map: map.open(body)? },
             Self::Status => To::Status,
             Self::Pending { after, limit } => To::Pending {
-                after: after.as_ref().map(|after| key(body, after)).transpose()?,
+                after: after.as_ref().map(key).transpose()?,
                 limit: limit.to_native(),
             },
             Self::Spent { epoch, after, limit } => To::Spent {
                 epoch: Epoch(epoch.to_native()),
-                after: after.as_ref().map(|after| key(body, after)).transpose()?,
+                after: after.as_ref().map(key).transpose()?,
                 limit: limit.to_native(),
             },
             Self::Purge { epoch, keys } => {
-                let keys = keys.iter().map(|spent| Ok((key(body, &spent.0)?, spent.1.get()?)));
+                let keys = keys.iter().map(|spent| Ok((key(&spent.0)?, spent.1.get()?)));
                 To::Purge {
                     epoch: Epoch(epoch.to_native()),
                     keys: keys.collect::<Result<_, Malformed>>()?,
@@ -489,7 +486,7 @@ impl Open for ArchivedListRequest {
     type Meaning = engine::ListRequest;
     fn open(&self, body: &Bytes) -> Result<Self::Meaning, Malformed> {
         Ok(engine::ListRequest {
-            prefix: key(body, &self.prefix)?,
+            prefix: key(&self.prefix)?,
             after: self.after.open(body)?,
             delimiter: self.delimiter.as_ref().map(|delimiter| bytes(body, delimiter)),
             markers: self.markers,

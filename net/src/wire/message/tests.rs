@@ -236,6 +236,19 @@ fn every_request_arrives_as_it_was_sent() {
 }
 
 #[test]
+fn keys_and_records_keep_no_body_in_memory() {
+    let (epoch, slot) = (Epoch(1), Slot::first(0));
+    let learn = Request::Learn { epoch, key: key("a"), slot, record: record(), copy: None };
+    let packed = pack_ask(VERSION, 77, SetIndex(3), vec![(DriveIndex(0), learn)]);
+    let arrived = ArrivedAsk::check(packed.body, 0).expect("sound");
+    let asked = arrived.open(Vec::new()).expect("sound");
+    let Request::Learn { key, record, .. } = &asked.requests[0].1 else { panic!("another one") };
+    for kept in [key.as_bytes(), record.bytes()] {
+        assert!(!arrived.body.as_ptr_range().contains(&kept.as_ptr()));
+    }
+}
+
+#[test]
 fn every_reply_arrives_as_it_was_sent() {
     let answers =
         |()| replies().into_iter().zip(0..).map(|(reply, n)| (n, DriveIndex(n as u8), reply));
