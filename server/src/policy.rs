@@ -84,8 +84,8 @@ impl Policy {
     }
 
     /// As [`Self::parse`], where the policy is part of a larger document.
-    pub fn of_json(document: &Json, home: Home<'_>) -> Result<Self, String> {
-        Ok(Self { statements: document::read(document, home).map_err(|flaw| flaw.reason)? })
+    pub fn of_json(document: &Json, home: Home<'_>) -> Result<Self, Flaw> {
+        Ok(Self { statements: document::read(document, home).map_err(|flaw| flaw.at(document))? })
     }
 
     fn verdict(&self, question: &Question<'_>) -> Verdict {

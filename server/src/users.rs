@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::environment::Environment;
-use crate::policy::{Home, Json, Policy, USER_NAMES, is_user_name};
+use crate::policy::{Flaw, Home, Json, Policy, USER_NAMES, is_user_name};
 use crate::refusal::Refusal;
 
 const SECRET_CHARACTERS_MIN: usize = 8;
@@ -53,41 +53,48 @@ pub fn from_environment(environment: &Environment) -> Result<Vec<User>, Refusal>
 }
 
 fn parse(text: &[u8]) -> Result<Vec<User>, String> {
-    let Json::List(listed) = Json::parse_saved(text)? else {
-        return Err("it is no list".to_owned());
-    };
+    let document = Json::parse_saved(text)?;
+    users(&document).map_err(|flaw| flaw.with_line(&document, text).reason)
+}
+
+fn users(document: &Json) -> Result<Vec<User>, Flaw> {
+    let Json::List(listed) = document else { return Err("it is no list".into()) };
     let mut names = BTreeSet::new();
     let mut users = Vec::with_capacity(listed.len());
-    for (index, value) in listed.into_iter().enumerate() {
-        let user = user(value).map_err(|error| format!("user {}: {error}", index + 1))?;
+    for (value, number) in listed.iter().zip(1..) {
+        let user = user(value).map_err(|flaw| flaw.at(value).within(&format!("user {number}")))?;
         if !names.insert(user.name.clone()) {
-            return Err(format!("the user {} occurs twice", user.name));
+            return Err(Flaw::from(format!("the user {} occurs twice", user.name)).at(value));
         }
         users.push(user);
     }
     Ok(users)
 }
 
-fn user(value: Json) -> Result<User, String> {
-    let Json::Object(members) = value else { return Err("it is no object".to_owned()) };
+fn user(value: &Json) -> Result<User, Flaw> {
+    let Json::Object(members) = value else { return Err("it is no object".into()) };
     let (mut name, mut secret, mut policy) = (None, None, None);
     for (member, value) in members {
+        let wrong = |reason: String| Err(Flaw::from(reason).at(value));
         match (member.as_str(), value) {
-            ("name", Json::Text(text)) => name = Some(text),
-            ("secret", Json::Text(text)) => secret = Some(text),
-            ("policy", document @ Json::Object(_)) => {
-                let parsed = Policy::of_json(&document, Home::Declared);
-                policy = Some(parsed.map_err(|error| format!("its policy: {error}"))?);
+            ("name", Json::Text(text)) if is_user_name(text) => name = Some(text.clone()),
+            ("name", _) => return wrong(format!("its name must be {USER_NAMES}, in quotes")),
+            ("secret", Json::Text(text)) if text.chars().count() >= SECRET_CHARACTERS_MIN => {
+                secret = Some(text.clone());
             }
-            (other, _) => return Err(format!("its {other} is not what can stand there")),
+            ("secret", _) => {
+                return wrong(format!(
+                    "its secret must have {SECRET_CHARACTERS_MIN} characters or more, in quotes"
+                ));
+            }
+            ("policy", _) => {
+                let parsed = Policy::of_json(value, Home::Declared);
+                policy = Some(parsed.map_err(|flaw| flaw.within("its policy"))?);
+            }
+            (other, _) => return wrong(format!("{other:?} is none of name, secret and policy")),
         }
     }
-    let name = name
-        .filter(|name| is_user_name(name))
-        .ok_or_else(|| format!("its name must be {USER_NAMES}"))?;
-    let secret = secret
-        .filter(|secret| secret.chars().count() >= SECRET_CHARACTERS_MIN)
-        .ok_or_else(|| format!("its secret must have {SECRET_CHARACTERS_MIN} characters"))?;
+    let (name, secret) = (name.ok_or("it lacks its name")?, secret.ok_or("it lacks its secret")?);
     Ok(User { name, secret, policy })
 }
 

@@ -187,6 +187,65 @@ fn drives_in_another_order_find_their_credentials() {
 }
 
 #[test]
+fn drives_in_another_order_are_told_their_places_and_lose_nothing() {
+    let place = tempfile::tempdir().unwrap();
+    let place = &place.path().canonicalize().unwrap();
+    serve(place, &["a", "b", "c", "d"], &ROOT, put);
+    let said = serve(place, &["b", "c", "a", "d"], &ROOT, |_| {});
+    assert_says(
+        &said.replace(&format!("{}/", place.display()), ""),
+        &[": b belongs where c is; c belongs where a is; a belongs where b is. "],
+    );
+    assert!(!serve(place, &["a", "b", "c", "d"], &ROOT, get).contains("another order"));
+}
+
+#[test]
+fn a_wrong_value_in_valid_json_is_told_with_its_line() {
+    let place = tempfile::tempdir().unwrap();
+    let place = place.path();
+    let users = r#"[{"name": "alice", "secret": "[\"a\", {b}: \\"},
+        {"name": "bob",
+         "secret": "bob's secret",
+         "policy": {
+           "Version": "2012-10-17",
+           "Statement": [{
+             "Condition": {"Bool": {"aws:SecureTransport": true}, "NumericLessThan": {"s3:max-keys": -10},
+               "IpAddress": {"aws:SourceIp": "10.0.0.0/8"}},
+
+             "Effect": "Allow",
+             "Action": ["s3:GetObject",
+               "s3:PutObject"],
+             "Resource": ["arn:aws:s3:::photos/*",
+               "arn:aws:s3:::films/*"]}]}}]"#;
+    for (right, wrong, cause, line) in [
+        ("\"bob\"", "\"alice\"", "occurs twice", 2),
+        ("\"bob's secret\"", "12345678", "in quotes", 3),
+        ("policy", "policies", "none of name", 4),
+        ("2012", "2021", "Version", 5),
+        ("\"Effect\": \"Allow\",", "", "Effect", 6),
+        ("/8", "/80", "IpAddress", 8),
+        ("Allow", "Allow ", "Effect", 10),
+        ("Action", "Actions", "unknown element", 11),
+        ("PutObject", "PutObjekt", "PutObjekt", 12),
+        (":::films", "::films", "films", 14),
+    ] {
+        let saved = utf16(&users.replace(right, wrong).replace('\n', "\r\n"));
+        fs::write(place.join("users"), saved).unwrap();
+        fs::set_permissions(place.join("users"), fs::Permissions::from_mode(0o600)).unwrap();
+        let said = refused(place, &["d"], &[ROOT[0], ROOT[1], ("BASALT_USERS_FILE", "users")]);
+        assert_says(&said, &[cause, &format!("(line {line})")]);
+    }
+    serve(place, &["d"], &ROOT, |client| {
+        put(client);
+        let policy = b"{\"Version\": \"2012-10-17\",\n\"Statement\": {\n\"Effect\": \"allow\"}}";
+        for target in ["/photos?policy=", "/minio/admin/v3/add-canned-policy?name=mine"] {
+            let answer = client.ask("PUT", target, &[], policy);
+            assert_says(&text(&answer.body), &["Allow or Deny (line 3)"]);
+        }
+    });
+}
+
+#[test]
 fn what_stands_beside_a_drive_is_named_and_left_alone() {
     let place = tempfile::tempdir().unwrap();
     let place = place.path();

@@ -6,7 +6,7 @@ use futures_util::future::{join_all, try_join_all};
 
 use super::bay::LocalBay;
 use super::formation::{self, Found, Plan, Step};
-use super::forming::tell_formed;
+use super::forming::{tell_formed, tell_misplaced};
 use super::host::{Bay, Host};
 use super::{NodeConfig, Seat, StartFailure, host};
 
@@ -27,6 +27,7 @@ pub(super) async fn form(
     }
     let plan = formation::plan(&found, || runtime.random_u128())?;
     report_refused(config, &found);
+    tell_misplaced(config, &found, &plan);
     if plan.forms.is_some() {
         found_drives(runtime, config, &plan).await?;
         tell_formed(config, &plan);

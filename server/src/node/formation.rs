@@ -428,6 +428,20 @@ fn deployment(found: &[Vec<Found>]) -> Result<DeploymentId, Refusal> {
 
 type Seat = (DeploymentId, SetIndex, DriveIndex);
 
+/// Of each drive of the deployment that stands at another seat than its own: where it is, and where it belongs, by the
+/// `names` of the seats.
+pub fn misplaced(found: &[Vec<Found>], plan: &Plan, names: &[Vec<String>]) -> Vec<String> {
+    let name = |set: SetIndex, position: DriveIndex| {
+        names.get(usize::from(set.0))?.get(usize::from(position.0))
+    };
+    let told = identities(found).filter_map(|(set, position, identity)| {
+        let (here, home) = (name(set, position)?, name(identity.set, identity.position)?);
+        let is_own = identity.deployment == plan.deployment && identity.is_of_formed_set();
+        (is_own && here != home).then(|| format!("{here} belongs where {home} is"))
+    });
+    told.collect()
+}
+
 fn step((deployment, set, position): Seat, found: &Found, map: &SetMap) -> Step {
     match found {
         Found::Unreached => Step::Leave,

@@ -155,9 +155,11 @@ impl Starting {
         let mut told = None;
         loop {
             let ticket = runtime.random_u128();
-            match self.decide(ticket).await? {
+            let found = self.find(ticket).await;
+            match formation::decide(&found, &self.nodes, self.this, || runtime.random_u128())? {
                 Decision::Start(plan) => {
                     if self.here.ground.borrow_mut().close().is_ok() {
+                        tell_misplaced(config, &found, &plan);
                         return Ok(plan);
                     }
                 }
@@ -197,7 +199,7 @@ impl Starting {
         text
     }
 
-    async fn decide(&self, ticket: Ticket) -> Result<Decision, formation::Refusal> {
+    async fn find(&self, ticket: Ticket) -> Vec<Vec<Found>> {
         let told = self.order_from(SetIndex(0), &Call::Identify { ticket }).await;
         let unreached = |nodes: &Vec<NodeIndex>| vec![Found::Unreached; nodes.len()];
         let mut seen: Vec<Vec<Found>> = self.nodes.iter().map(unreached).collect();
@@ -212,7 +214,7 @@ impl Starting {
                 }
             }
         }
-        formation::decide(&seen, &self.nodes, self.this, || self.here.runtime.random_u128())
+        seen
     }
 
     async fn form(&self, ticket: Ticket, plan: &Plan) -> Result<(), String> {
@@ -459,6 +461,17 @@ pub(super) fn tell_formed(config: &NodeConfig, plan: &Plan) {
             let drives: usize = config.sets[start..end].iter().map(Vec::len).sum();
             tracing::info!("pool {pool} was added: {drives} drives formed");
         }
+    }
+}
+
+pub(super) fn tell_misplaced(config: &NodeConfig, found: &[Vec<Found>], plan: &Plan) {
+    let misplaced = formation::misplaced(found, plan, &config.names);
+    if !misplaced.is_empty() {
+        tracing::error!(
+            "drives are in another order than at their first start, and stay down, untouched: {}. \
+             Put that right on the command line, or in the mounts",
+            misplaced.join("; ")
+        );
     }
 }
 

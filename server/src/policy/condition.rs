@@ -178,6 +178,7 @@ impl Condition {
             summary: matches!(family, Family::Address)
                 .then(|| "Invalid IP address in Conditions".to_owned()),
             reason: format!("{operator} of {name}: {error}"),
+            spot: None,
         })?;
         Ok(Self { key, set, negated, if_exists, test })
     }

@@ -70,7 +70,9 @@ pub(super) fn parse(text: &[u8], home: Home<'_>) -> Result<Vec<Statement>, Flaw>
         _ => "Policies must be valid JSON and the first byte must be '{'",
     };
     match Json::parse(text).map_err(Flaw::of(summary))? {
-        document @ Json::Object(_) => read(&document, home),
+        document @ Json::Object(_) => {
+            read(&document, home).map_err(|flaw| flaw.with_line(&document, text))
+        }
         _ => Err(Flaw::new(summary, "the policy must be an object")),
     }
 }
@@ -81,16 +83,17 @@ pub(super) fn read(document: &Json, home: Home<'_>) -> Result<Vec<Statement>, Fl
         None => false,
         Some(Json::Text(version)) if version == "2012-10-17" => true,
         Some(Json::Text(version)) if version == "2008-10-17" => false,
-        Some(_) => {
+        Some(other) => {
             return Err(Flaw::new(
                 "The policy must contain a valid version string",
                 "the Version must be 2012-10-17",
-            ));
+            )
+            .at(other));
         }
     };
     let (id, _) = either(members, "Id", "ID")?.unzip();
-    if !matches!(id, None | Some(Json::Text(_))) {
-        return Err("the Id must be a text".into());
+    if let Some(id) = id.filter(|id| !matches!(id, Json::Text(_))) {
+        return Err(Flaw::from("the Id must be a text").at(id));
     }
     let listed = match get(members, "Statement") {
         Some(Json::List(list)) => &list[..],
@@ -107,13 +110,11 @@ pub(super) fn read(document: &Json, home: Home<'_>) -> Result<Vec<Statement>, Fl
     let mut names = BTreeSet::new();
     let mut statements = Vec::with_capacity(listed.len());
     for (index, value) in listed.iter().enumerate() {
-        let (name, statement) = Statement::parse(value, home, variables).map_err(|flaw| Flaw {
-            reason: format!("statement {}: {}", index + 1, flaw.reason),
-            ..flaw
-        })?;
+        let here = |flaw: Flaw| flaw.at(value).within(&format!("statement {}", index + 1));
+        let (name, statement) = Statement::parse(value, home, variables).map_err(here)?;
         // Policies of identities are put together from others, with their names.
         if home != Home::User && name.is_some_and(|name| !names.insert(name)) {
-            return Err(format!("statement {}: its Sid occurs twice", index + 1).into());
+            return Err(here("its Sid occurs twice".into()));
         }
         statements.push(statement);
     }
@@ -143,32 +144,39 @@ impl Statement {
         let name = match get(members, "Sid") {
             None => None,
             Some(Json::Text(name)) => Some(name.as_str()).filter(|name| !name.is_empty()),
-            Some(_) => return Err("its Sid must be a text".into()),
+            Some(other) => return Err(Flaw::from("its Sid must be a text").at(other)),
         };
         let effect = match get(members, "Effect") {
             Some(Json::Text(effect)) if effect == "Allow" => Effect::Allow,
             Some(Json::Text(effect)) if effect == "Deny" => Effect::Deny,
-            Some(Json::Text(other)) => {
+            Some(value @ Json::Text(other)) => {
                 return Err(Flaw::new(
                     format!("Invalid effect: {other}"),
                     "its Effect must be Allow or Deny",
-                ));
+                )
+                .at(value));
             }
-            _ => return Err("its Effect must be Allow or Deny".into()),
+            other => {
+                return Err(
+                    Flaw::from("its Effect must be Allow or Deny").at(other.unwrap_or(value))
+                );
+            }
         };
         let principals = match (home, either(members, "Principal", "NotPrincipal")?) {
             (Home::Bucket(_), None) => return Err("it lacks its Principal".into()),
-            (Home::User | Home::Declared, Some(_)) => {
-                return Err("a user's policy names no principals".into());
+            (Home::User | Home::Declared, Some((named, _))) => {
+                return Err(Flaw::from("a user's policy names no principals").at(named));
             }
             (_, named) => named,
         };
         let (listed, not_actions) =
             either(members, "Action", "NotAction")?.ok_or("it lacks its Action")?;
         let of_action = Flaw::of("Policy has invalid action");
-        let patterns = texts(listed, "Action").map_err(of_action)?;
-        let named = patterns.iter().map(|pattern| action::named(pattern, home));
-        let mut named = named.collect::<Result<Vec<_>, _>>().map_err(of_action)?;
+        let patterns = texts(listed, "Action").map_err(|why| of_action(why).at(listed))?;
+        let named = patterns.iter().zip(listed.items()).map(|(pattern, item)| {
+            action::named(pattern, home).map_err(|why| of_action(why).at(item))
+        });
+        let mut named = named.collect::<Result<Vec<_>, _>>()?;
         if home == Home::User {
             for actions in &mut named {
                 actions.extend(actions.clone().into_iter().filter_map(Action::of_versions));
@@ -176,20 +184,25 @@ impl Statement {
         }
         let of_resource = Flaw::of("Policy has invalid resource");
         let needs_resource = |action: &Action| not_actions || action.scope().is_of_s3();
-        let (listed, not_resources) = match either(members, "Resource", "NotResource")? {
-            Some((listed, negated)) => (texts(listed, "Resource").map_err(of_resource)?, negated),
+        let everything = Json::Text("*".to_owned());
+        let (given, not_resources) = match either(members, "Resource", "NotResource")? {
+            Some(given) => given,
             None if named.iter().flatten().any(needs_resource) => {
                 return Err("it lacks its Resource".into());
             }
-            None => (vec!["*"], false),
+            None => (&everything, false),
         };
+        let listed = texts(given, "Resource").map_err(|why| of_resource(why).at(given))?;
         let (mut resources, mut master_keys) = (Vec::new(), Vec::new());
-        for text in &listed {
+        for (text, item) in listed.iter().zip(given.items()) {
             let name = text.strip_prefix(MASTER_KEY_PREFIX).filter(|_| home.is_identity());
-            match name {
-                Some(name) => master_keys.push(master_key(text, name, variables)?),
-                None => resources.push(resource(text, home, variables).map_err(of_resource)?),
-            }
+            let (kind, pattern) = match name {
+                Some(name) => {
+                    (&mut master_keys, master_key(text, name, variables).map_err(Flaw::from))
+                }
+                None => (&mut resources, resource(text, home, variables).map_err(of_resource)),
+            };
+            kind.push(pattern.map_err(|flaw| flaw.at(item))?);
             if *text == "*" {
                 master_keys.extend(resources.last().cloned());
             }
@@ -224,11 +237,13 @@ impl Statement {
         };
         let conditions = match get(members, "Condition") {
             None => Vec::new(),
-            Some(value) => conditions(value, home, variables)?,
+            Some(value) => conditions(value, home, variables).map_err(|flaw| flaw.at(value))?,
         };
-        let principals =
-            principals.map(|(value, negated)| Principals::parse(value, negated, effect));
-        let principals = principals.transpose().map_err(Flaw::of("Invalid principal in policy"))?;
+        let principals = principals.map(|(value, negated)| {
+            Principals::parse(value, negated, effect)
+                .map_err(|why| Flaw::new("Invalid principal in policy", why).at(value))
+        });
+        let principals = principals.transpose()?;
         let statement = Self {
             effect,
             principals,
@@ -326,7 +341,8 @@ fn conditions(value: &Json, home: Home<'_>, variables: bool) -> Result<Vec<Condi
         }
         for (key, values) in keys {
             let operator = format!("{}{operator}", unsaid_set(operator, key, home));
-            conditions.push(Condition::parse(&operator, key, values, variables)?);
+            let condition = Condition::parse(&operator, key, values, variables);
+            conditions.push(condition.map_err(|flaw| flaw.at(values))?);
         }
     }
     Ok(conditions)
@@ -344,15 +360,11 @@ fn unsaid_set(operator: &str, key: &str, home: Home<'_>) -> &'static str {
 
 /// A text, or a list of one or more.
 pub(super) fn texts<'a>(value: &'a Json, what: &str) -> Result<Vec<&'a str>, String> {
-    let list = match value {
-        Json::List(list) => &list[..],
-        one => std::slice::from_ref(one),
-    };
     let text = |item: &'a Json| match item {
         Json::Text(text) => Some(text.as_str()),
         _ => None,
     };
-    let texts = list.iter().map(text).collect::<Option<Vec<_>>>();
+    let texts = value.items().iter().map(text).collect::<Option<Vec<_>>>();
     texts
         .filter(|texts| !texts.is_empty())
         .ok_or_else(|| format!("{what} must be a text or a list of texts"))
@@ -360,11 +372,15 @@ pub(super) fn texts<'a>(value: &'a Json, what: &str) -> Result<Vec<&'a str>, Str
 
 type Members = [(String, Json)];
 
-fn members<'a>(value: &'a Json, what: &str, known: &[&str]) -> Result<&'a Members, String> {
-    let Json::Object(members) = value else { return Err(format!("{what} must be an object")) };
+fn members<'a>(value: &'a Json, what: &str, known: &[&str]) -> Result<&'a Members, Flaw> {
+    let Json::Object(members) = value else {
+        return Err(format!("{what} must be an object").into());
+    };
     match members.iter().find(|(name, _)| !known.contains(&name.as_str())) {
         None => Ok(members),
-        Some((name, _)) => Err(format!("{what} holds the unknown element {name:?}")),
+        Some((name, value)) => {
+            Err(Flaw::from(format!("{what} holds the unknown element {name:?}")).at(value))
+        }
     }
 }
 

@@ -19,6 +19,10 @@ pub enum Json {
     Object(Vec<(String, Json)>),
 }
 
+/// Which value of a document is meant, for as long as that document stays where it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Spot(usize);
+
 impl Json {
     /// The document, or what is wrong with it.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
@@ -32,6 +36,56 @@ impl Json {
     pub fn parse_saved(bytes: &[u8]) -> Result<Self, String> {
         Self::parse(encoding::decode(bytes).map_err(|error| error.to_string())?.as_bytes())
     }
+
+    /// Those of a list. Any other value stands for a list of itself.
+    pub(super) fn items(&self) -> &[Self] {
+        match self {
+            Self::List(list) => list,
+            one => std::slice::from_ref(one),
+        }
+    }
+
+    pub(super) fn spot(&self) -> Spot {
+        Spot(std::ptr::from_ref(self).addr())
+    }
+
+    /// Where a value of this document begins in the `text` that it was parsed from.
+    pub(super) fn line_of(&self, spot: Spot, text: &[u8]) -> Option<usize> {
+        self.find(spot, &mut beginnings(text))
+    }
+
+    fn find(&self, spot: Spot, lines: &mut impl Iterator<Item = usize>) -> Option<usize> {
+        let line = lines.next()?;
+        match self {
+            _ if self.spot() == spot => Some(line),
+            Self::List(list) => list.iter().find_map(|item| item.find(spot, lines)),
+            Self::Object(members) => members.iter().find_map(|(_, value)| {
+                let _of_name = lines.next()?;
+                value.find(spot, lines)
+            }),
+            _ => None,
+        }
+    }
+}
+
+/// The line of each name and each value in valid JSON, in their order.
+fn beginnings(text: &[u8]) -> impl Iterator<Item = usize> {
+    let (mut bytes, mut line) = (text.iter().peekable(), 1);
+    std::iter::from_fn(move || {
+        while let Some(byte) = bytes.next_if(|byte| b" \t\r\n,:]}".contains(byte)) {
+            line += usize::from(*byte == b'\n');
+        }
+        match bytes.next()? {
+            b'[' | b'{' => {}
+            b'"' => {
+                while *bytes.find(|byte| matches!(byte, b'"' | b'\\'))? == b'\\' {
+                    bytes.next();
+                }
+            }
+            _ => while bytes.next_if(|byte| byte.is_ascii_alphanumeric()).is_some() {},
+        }
+        Some(line)
+    })
 }
 
 /// What stands where reading failed, if it is something that people take for JSON.

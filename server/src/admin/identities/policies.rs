@@ -22,7 +22,7 @@ pub(super) fn understood(document: Json) -> Result<Json, Refusal> {
         reason: Reason::PolicyMalformed,
         message: format!("The policy is not valid: {reason}.").into(),
     };
-    Policy::of_json(&document, Home::User).map_err(invalid)?;
+    Policy::of_json(&document, Home::User).map_err(|flaw| invalid(flaw.reason))?;
     let document = written(document);
     match document.to_string().len() {
         0..=POLICY_BYTES_MAX => Ok(document),
@@ -45,6 +45,10 @@ pub(super) async fn add<M: Mailbox, R: Runtime>(
     };
     if !matches!(&document, Json::Object(members) if members.iter().any(has_version)) {
         return Err(invalid("The policy must contain a valid version string".into()).into());
+    }
+    if let Err(flaw) = Policy::of_json(&document, Home::User) {
+        let reason = flaw.with_line(&document, body).reason;
+        return Err(invalid(format!("The policy is not valid: {reason}.").into()).into());
     }
     put(context, name, document).await?;
     context.publish().await
