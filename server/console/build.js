@@ -6,13 +6,8 @@ import { basename } from "node:path";
 import { build } from "esbuild";
 import { gzipSync } from "fflate";
 
-const { outputFiles } = await build({
-  entryPoints: [
-    { in: "src/main.tsx", out: "console" },
-    { in: "src/styles/all.css", out: "console" },
-    { in: "src/objects/parquet.ts", out: "parquet" },
-  ],
-  external: ["./parquet.js"],
+const OPTIONS = {
+  external: ["./parquet.js", "./pdf.js"],
   bundle: true,
   minify: true,
   format: "esm",
@@ -20,12 +15,38 @@ const { outputFiles } = await build({
   legalComments: "none",
   outdir: "dist",
   write: false,
+};
+
+// The frame imports the start, so the chunk that they share is all of the start, in one request.
+const pages = await build({
+  ...OPTIONS,
+  entryPoints: ["src/main.tsx", "src/frame.tsx"],
+  splitting: true,
+  chunkNames: "console",
 });
+const others = await build({
+  ...OPTIONS,
+  entryPoints: {
+    console: "src/styles/all.css",
+    parquet: "src/objects/parquet.ts",
+    pdf: "src/objects/pdf.ts",
+    "pdf-worker": "pdfjs-dist/legacy/build/pdf.worker.mjs",
+    // For scanned pages. The worker asks for them by these names.
+    jbig2_nowasm_fallback: "pdfjs-dist/wasm/jbig2_nowasm_fallback.js",
+    openjpeg_nowasm_fallback: "pdfjs-dist/wasm/openjpeg_nowasm_fallback.js",
+  },
+});
+const outputFiles = [...pages.outputFiles, ...others.outputFiles].filter(
+  (file) => basename(file.path) !== "main.js",
+);
 
 const bundled = Object.keys(JSON.parse(readFileSync("package.json")).dependencies);
-const licenses = bundled.map(
-  (name) => `# ${name}\n\n${readFileSync(`node_modules/${name}/LICENSE`)}`,
-);
+const licenses = [
+  ...bundled.map((name) => `${name}/LICENSE`),
+  ...["JBIG2", "PDFJS_JBIG2", "OPENJPEG", "PDFJS_OPENJPEG"].map(
+    (name) => `pdfjs-dist/wasm/LICENSE_${name}`,
+  ),
+].map((path) => `# ${path}\n\n${readFileSync(`node_modules/${path}`)}`);
 const files = [
   ...outputFiles.map((file) => [basename(file.path), file.contents]),
   ...["index.html", "icon.svg"].map((name) => [name, readFileSync(`src/${name}`)]),

@@ -1,152 +1,35 @@
-// The frame around all views, and which view an address means.
+// The start. Whoever has to sign in sees the form before anything more is asked of the server.
 
-import {
-  Activity,
-  Database,
-  Gauge,
-  HardDrive,
-  KeyRound,
-  LockKeyhole,
-  LogOut,
-  type LucideIcon,
-  Menu,
-  ScrollText,
-  ShieldCheck,
-  SlidersHorizontal,
-  SunMoon,
-  User,
-  Users as People,
-} from "lucide-preact";
 import { type ComponentType, render } from "preact";
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { Groups } from "./access/groups";
-import { Keys } from "./access/keys";
-import { Policies } from "./access/policies";
-import { Brand, OwnSecret, SignIn } from "./access/sign-in";
-import { Users } from "./access/users";
-import { type Session, begin, may, signOut, standing } from "./api/session";
-import { Buckets } from "./buckets/list";
-import { Uploads } from "./objects/uploads";
-import { Drives } from "./operation/drives";
-import { Log, Trace } from "./operation/live";
-import { Overview } from "./operation/overview";
-import { Settings } from "./operation/settings";
-import { href, route } from "./state";
-import { Overlays, show } from "./ui/dialog";
-import { IconButton } from "./ui/parts";
+import { SignIn } from "./access/sign-in";
+import { type Session, begin, hasToSignIn, standing } from "./api/session";
+import { Shared } from "./state";
+import { followTheme } from "./theme";
+import { Problem } from "./ui/parts";
 
-/** `needs` is the admin action without which the menu leaves it out. */
-type View = [path: string, title: string, icon: LucideIcon, view: ComponentType, needs?: string];
+const frame = new Shared<ComponentType<{ session: Session }>>(() => null);
 
-const MENU: Record<string, View[]> = {
-  Storage: [["buckets", "Buckets", Database, Buckets]],
-  Operation: [
-    ["overview", "Overview", Gauge, Overview, "ServerInfo"],
-    ["drives", "Nodes and drives", HardDrive, Drives, "ServerInfo"],
-    ["trace", "Trace", Activity, Trace, "ServerTrace"],
-    ["log", "Log", ScrollText, Log, "ConsoleLog"],
-    ["settings", "Settings", SlidersHorizontal, Settings, "ConfigUpdate"],
-  ],
-  Identity: [
-    ["users", "Users", User, Users, "ListUsers"],
-    ["groups", "Groups", People, Groups, "ListGroups"],
-    ["policies", "Policies", ShieldCheck, Policies, "ListUserPolicies"],
-    ["keys", "Access keys", KeyRound, Keys],
-  ],
-};
-
-const prefersDark = matchMedia("(prefers-color-scheme: dark)");
-const systemTheme = () => (prefersDark.matches ? "dark" : "light");
-const applyTheme = () => {
-  document.documentElement.dataset.theme = localStorage.getItem("theme") ?? systemTheme();
-};
-
-/** Switched back, it follows the system again. */
-function switchTheme() {
-  const other = document.documentElement.dataset.theme === "dark" ? "light" : "dark";
-  if (other === systemTheme()) localStorage.removeItem("theme");
-  else localStorage.setItem("theme", other);
-  applyTheme();
-}
-
-function Frame({ session }: { session: Session }) {
-  const { path, query } = route.use();
-  const [isOpen, setOpen] = useState(false);
-  const main = useRef<HTMLElement>(null);
-  const views = Object.values(MENU).flat();
-  const [current, , , Current] = views.find((view) => view[0] === path) ?? views[0];
-  // As after a link to another page: keyboards and screen readers begin at the new content.
-  useLayoutEffect(() => {
-    main.current!.focus();
-    scrollTo(0, 0);
-  }, [current, query.get("bucket"), query.get("prefix") ?? "", query.has("settings")]);
-  return (
-    <div class="frame">
-      <header class={`side ${isOpen ? "open" : ""}`}>
-        <button class="button skip" onClick={() => main.current!.focus()}>
-          Skip to content
-        </button>
-        <div class="side-head">
-          <Brand />
-          <button
-            class="icon-button"
-            aria-label="Menu"
-            aria-expanded={isOpen}
-            onClick={() => setOpen(!isOpen)}
-          >
-            <Menu />
-          </button>
-        </div>
-        <nav aria-label="Main" onClick={() => setOpen(false)}>
-          {Object.entries(MENU).map(([section, views]) => {
-            const allowed = views.filter(([, , , , needs]) => !needs || may(needs));
-            return (
-              allowed.length > 0 && (
-                <>
-                  <p>{section}</p>
-                  {allowed.map(([path, title, Icon]) => (
-                    <a href={href(path)} aria-current={path === current ? "page" : undefined}>
-                      <Icon />
-                      {title}
-                    </a>
-                  ))}
-                </>
-              )
-            );
-          })}
-        </nav>
-        <div class="account">
-          <div>
-            <strong title={session.name}>{session.name}</strong>
-            <small>Basalt {session.version}</small>
-          </div>
-          {session.ownsSecret && (
-            <IconButton
-              icon={LockKeyhole}
-              label="Change your secret"
-              onClick={() => show(<OwnSecret name={session.name} />)}
-            />
-          )}
-          <IconButton icon={SunMoon} label="Switch between light and dark" onClick={switchTheme} />
-          <IconButton icon={LogOut} label="Sign out" onClick={signOut} />
-        </div>
-      </header>
-      <main ref={main} tabIndex={-1}>
-        <Current />
-      </main>
-      <Uploads />
-      <Overlays />
-    </div>
-  );
-}
+const NoFrame = () => <Problem error={new Error("The console was not loaded. Reload the page.")} />;
 
 function App() {
-  const now = standing.use();
+  const [now, Frame] = [standing.use(), frame.use()];
   if (!now) return null;
   return now.session ? <Frame key={now.session.name} session={now.session} /> : <SignIn {...now} />;
 }
 
-prefersDark.addEventListener("change", applyTheme);
-applyTheme();
-begin();
+function loadRest() {
+  begin();
+  import("./frame").then(
+    ({ Frame }) => frame.set(Frame),
+    () => frame.set(NoFrame),
+  );
+}
+
+followTheme();
+if (hasToSignIn()) {
+  standing.set({});
+  requestAnimationFrame(() => requestAnimationFrame(loadRest));
+} else {
+  loadRest();
+}
 render(<App />, document.getElementById("app")!);

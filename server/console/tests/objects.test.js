@@ -8,6 +8,7 @@ import { crc32, gzipSync } from "node:zlib";
 import { strFromU8, unzipSync } from "fflate";
 import { parquetWriteBuffer } from "hyparquet-writer";
 import { Person, launch } from "./browser.js";
+import { pdf, tarball } from "./samples.js";
 import { newFolder, signIn, startNode, until } from "./server.js";
 
 const env = { MINIO_SITE_REGION: "eu-north-9" };
@@ -43,6 +44,13 @@ function requestsFor(method, key) {
   const seen = [];
   page.on("request", (one) => one.method() === method && one.url().includes(key) && seen.push(one));
   return seen;
+}
+
+async function bytesOf(requests) {
+  const answers = await Promise.all(requests.map((one) => one.response()));
+  return answers
+    .map((one) => Number(one.headers()["content-length"]))
+    .reduce((sum, size) => sum + size);
 }
 
 async function tabTo(target) {
@@ -92,6 +100,7 @@ test("a bucket is made by the keyboard alone, set up and removed", async () => {
   assert.equal(await (await fetch(`${node.url}/website/index.html`)).text(), "hello");
   await person.open("buckets", { bucket: "website", settings: "" });
   await person.sees("https://app.example.com");
+  await person.sees("Access: public · Versioning: enabled");
   await person.judge("bucket-settings");
   await person.press("Delete bucket");
   await person.fill({ "Type its name to confirm": "website" });
@@ -118,6 +127,34 @@ test("a folder is browsed page by page and by prefix, and deleted", async () => 
   await person.press("Delete");
   await person.submit("Delete");
   assert.deepEqual((await node.get("/logs")).match(/(?<=<Key>)[^<]*/g), ["2031.txt"]);
+});
+
+test("a page costs the same among 30,000 keys as among 300", async (t) => {
+  const cost = async (bucket, keys) => {
+    const names = Array.from({ length: keys }, (_, at) => `all/${100_000 + at}`);
+    await node.put(`/${bucket}`);
+    await node.put(`/${bucket}/all.tar`, tarball(names), {
+      "x-amz-meta-snowball-auto-extract": "true",
+    });
+    const asked = requestsFor("GET", `${bucket}%3Fprefix`);
+    const steps = [
+      [() => person.open("buckets", { bucket }), "all/"],
+      [() => person.follow("all/"), "100099"],
+      [() => person.press("Next page"), "100199"],
+      [() => person.fill({ "Find by prefix": `${999 + keys / 100}` }), `${99_999 + keys}`],
+    ];
+    const costs = [];
+    for (const [step, last] of steps) {
+      await step();
+      await person.role("link", last).waitFor();
+      const elements = await page.locator("*").count();
+      costs.push({ requests: asked.length, bytes: await bytesOf(asked.splice(0)), elements });
+    }
+    return costs;
+  };
+  const [small, large] = [await cost("small", 300), await cost("large", 30_000)];
+  assert.deepEqual(large, small);
+  t.diagnostic(`a page: ${JSON.stringify(large[2])}`);
 });
 
 test("files and folders are dropped or chosen, and come back alone or as a zip", async () => {
@@ -226,7 +263,7 @@ test("names are text, and mean exactly their object", async () => {
   assert.doesNotMatch(await node.get("/names"), /<Key>/);
 });
 
-test("images, video and PDF are shown", async () => {
+test("images and video are shown", async () => {
   const video = await page.evaluate(async () => {
     const canvas = document.createElement("canvas");
     const painting = setInterval(
@@ -247,11 +284,7 @@ test("images, video and PDF are shown", async () => {
   await openNew("media", {
     "screen.png": await page.screenshot({ caret: "initial" }),
     "logo.svg": '<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9" onload="alert(1)"/>',
-    "page.pdf": "<!doctype html><script>alert(1)</script>",
     "film.webm": Buffer.from(video),
-    "paper.pdf":
-      "%PDF-1.4\n1 0 obj<</Type/Catalog/Pages 2 0 R>>endobj\n2 0 obj<</Type/Pages/Kids[3 0 R]/Count 1>>endobj\n" +
-      "3 0 obj<</Type/Page/Parent 2 0 R/MediaBox[0 0 400 300]>>endobj\ntrailer<</Root 1 0 R>>\n%%EOF",
   });
   const ofVideo = requestsFor("GET", "film.webm");
   for (const name of ["screen.png", "logo.svg", "film.webm"]) {
@@ -262,13 +295,40 @@ test("images, video and PDF are shown", async () => {
     await person.press("Close");
   }
   assert.equal((await ofVideo[0].response()).status(), 206);
+});
+
+test("of a PDF only the pages that are looked at are read", async () => {
+  await openNew("papers", {
+    "paper.pdf": pdf(80, 100 << 10),
+    "page.pdf": "<!doctype html><script>alert(1)</script>",
+  });
+  const asked = requestsFor("GET", "paper.pdf");
   await person.follow("paper.pdf");
+  await person.sees("Chapter 1");
+  await person.fill({ Page: "40" });
+  await person.sees("Chapter 40");
+  await person.press("Next page");
+  await person.sees("Chapter 41");
+  const middle = (canvas) => [
+    ...canvas.getContext("2d").getImageData(canvas.width / 2, canvas.height / 2, 1, 1).data,
+  ];
+  assert.deepEqual(await page.locator("canvas").evaluate(middle), [0, 0, 0, 255]);
+  assert((await bytesOf(asked)) < 1 << 20);
+  await person.judge("pdf");
+  await node.put("/papers/paper.pdf", pdf(1, 0));
+  await person.fill({ Page: "60" });
+  await person.role("alert").waitFor();
+  await person.press("Close");
+  await until("the worker has ended", () => page.workers().length === 0);
+  await person.follow("paper.pdf");
+  await person.press("Open in viewer");
   await until("the viewer has opened", () =>
     page.frames().some((frame) => frame.url().startsWith("chrome-extension:")),
   );
-  await person.judge("pdf");
   await person.press("Close");
   await person.follow("page.pdf");
+  await person.role("alert").waitFor();
+  await person.press("Open in viewer");
   await until("a page is taken for nothing but a PDF", () =>
     page
       .locator("iframe")
@@ -309,10 +369,7 @@ test("CSV and Parquet are tables, of which little is read", async () => {
     await person.press("Close");
     await person.follow(name);
     for (const text of texts) await person.sees(text);
-    const sizes = await Promise.all(
-      asked.map(async (one) => Number((await one.response()).headers()["content-length"])),
-    );
-    assert(sizes.reduce((sum, size) => sum + size) < 1 << 20, `${name}: ${sizes}`);
+    assert((await bytesOf(asked)) < 1 << 20, name);
   }
   await person.press("Close");
   await person.follow("broken.parquet");

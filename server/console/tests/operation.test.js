@@ -34,6 +34,12 @@ test("a policy, a group and a user are made, take effect, and are removed", asyn
     "Policy document": template.replace("GetObject", "GetObjekt"),
   });
   await person.sees(/Not valid.*GetObjekt/);
+  await person.press(/Go to line/);
+  const selected = (area) => area.value.slice(area.selectionStart, area.selectionEnd).trim();
+  assert.equal(
+    await person.field("Policy document").evaluate(selected),
+    '"Action": ["s3:GetObjekt"],',
+  );
   await person.judge("policy-editor");
   await person.submit("Create", { "Policy document": template });
   await person.judge("policies");
@@ -125,6 +131,10 @@ test("a setting is changed, holds on the other node, and is reset", async () => 
   await person.press("Reset");
   await person.submit("Reset");
   await until("it is reset", isOpen);
+  await person.follow("OpenID and LDAP");
+  await person.sees("config_url");
+  await person.follow("LDAP");
+  await person.sees("server_addr");
 });
 
 test("the trace tells of the other node, and of sign-ins without their secrets", async () => {

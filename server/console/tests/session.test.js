@@ -3,8 +3,11 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
+import { readFileSync, readdirSync } from "node:fs";
 import { createServer, request } from "node:http";
+import { json } from "node:stream/consumers";
 import { after, afterEach, test } from "node:test";
+import { gunzipSync } from "node:zlib";
 import { Person, byName, launch } from "./browser.js";
 import { startProvider } from "./provider.js";
 import { ROOT, newToken, signIn, startNode, until } from "./server.js";
@@ -158,18 +161,16 @@ test("revoking the tokens of a user ends its sessions", async () => {
   assert.equal(await ben.status("GET", "/files/open"), 401);
 });
 
-test("the first view is small and strict; signing out leaves nothing", async (t) => {
+test("the first view is small and strict; signing out leaves nothing", async () => {
   const person = await Person.at(browser, node.console);
   const { page } = person;
   await person.sees("not encrypted");
+  await until("the frame has come too", () =>
+    page.evaluate(() => performance.getEntries().some(({ name }) => name.endsWith("/frame.js"))),
+  );
   const bytes = await page.evaluate(() =>
     performance.getEntries().reduce((sum, one) => sum + (one.transferSize ?? 0), 0),
   );
-  const painted = await page.evaluate(async () => {
-    await new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)));
-    return performance.getEntriesByName("first-contentful-paint")[0]?.startTime;
-  });
-  t.diagnostic(`first view: ${bytes} bytes, ${Math.round(painted)} ms`);
   assert(bytes > 10_000 && bytes < 150 << 10);
   const csp = (await fetch(node.console)).headers.get("content-security-policy");
   assert.match(csp, /default-src 'none'; script-src 'self';.*frame-ancestors 'none'/);
@@ -184,6 +185,114 @@ test("the first view is small and strict; signing out leaves nothing", async (t)
   await person.role("heading", "Sign in").waitFor();
   assert.deepEqual(await page.context().cookies(), []);
   person.hasSeenNoFault();
+});
+
+test("the form waits for no answer, and a late one ends no session", async () => {
+  const person = await Person.at(browser, "about:blank");
+  const { page } = person;
+  let held;
+  await page.route(/api\/session/, (route) => (held ? route.continue() : void (held = route)));
+  await page.goto(node.console);
+  await until("the page has asked", () => held);
+  await person.signIn();
+  await held.fulfill({ json: { providers: [] } });
+  await person.follow("files");
+  await person.sees("Page 1 · 2 entries");
+  person.hasSeenNoFault();
+});
+
+test("every file is served as built, and cached until it changes; no other answer is", async () => {
+  const tags = new Set();
+  for (const file of readdirSync("dist")) {
+    const get = (headers) => fetch(`${node.console}/${file.slice(0, -3)}`, { headers });
+    const built = gunzipSync(readFileSync(`dist/${file}`));
+    const { headers } = await get();
+    const etag = headers.get("etag");
+    assert.deepEqual(
+      [headers.get("cache-control"), headers.get("vary")],
+      ["no-cache", "Accept-Encoding"],
+    );
+    assert(!tags.has(etag), file);
+    tags.add(etag);
+    assert.equal((await get({ "if-none-match": etag })).status, 304);
+    for (const encoding of ["gzip", "identity"]) {
+      const answer = await get({ "accept-encoding": encoding, "if-none-match": 'W/"former"' });
+      assert.equal(answer.headers.get("content-encoding") ?? "identity", encoding);
+      assert(built.equals(Buffer.from(await answer.arrayBuffer())), file);
+    }
+  }
+  await node.put("/files/lasting", "1", { "cache-control": "public, max-age=600" });
+  for (const call of ["session", "relay?to=/files/lasting"]) {
+    assert.equal((await root.call("GET", call)).headers.get("cache-control"), "no-store");
+  }
+});
+
+test("sign-ins and what follows them are audited, without secrets", async (t) => {
+  const entries = [];
+  const receiver = createServer(async (asked, answer) => {
+    entries.push(await json(asked).catch(() => ({})));
+    answer.end();
+  });
+  await once(receiver.listen(0, "127.0.0.1").unref(), "listening");
+  const other = await started(t, {
+    env: {
+      MINIO_AUDIT_WEBHOOK_ENABLE: "on",
+      MINIO_AUDIT_WEBHOOK_ENDPOINT: `http://127.0.0.1:${receiver.address().port}`,
+    },
+  });
+  await until("audits arrive", async () => (await other.get("/")) && entries.length > 0);
+  await assert.rejects(signIn(other, { ...ROOT, secret: "mistyped secret" }));
+  const visitor = await signIn(other);
+  await visitor.relay("PUT", "/audited");
+  const told = () => entries.filter(({ api }) => /ConsoleSignIn|Bucket$/.test(api?.name));
+  await until("all three have arrived", () => told().length === 3);
+  assert.deepEqual(
+    told()
+      .map((one) => [one.api.name, one.api.statusCode, one.accessKey, one.remotehost])
+      .sort(),
+    [
+      ["ConsoleSignIn", 200, ROOT.name, "127.0.0.1"],
+      ["ConsoleSignIn", 403, undefined, "127.0.0.1"],
+      ["PutBucket", 200, ROOT.name, "127.0.0.1"],
+    ],
+  );
+  const signature = /~([\w-]{43})/.exec(visitor.cookie)[1];
+  for (const secret of [ROOT.secret, "mistyped", visitor.token, signature]) {
+    assert(!JSON.stringify(entries).includes(secret), secret);
+  }
+});
+
+test("documents, the keys of a zip and the zips at once have their limits", async () => {
+  const begin = (call, headers) =>
+    request(`${node.console}/api/${call}`, {
+      method: "POST",
+      agent: false,
+      headers: { cookie: root.cookie, "x-console-token": root.token, ...headers },
+    }).on("error", () => {});
+  const announce = (call, bytes) =>
+    begin(call, { "content-length": bytes, expect: "100-continue" });
+  for (const [call, limit] of [
+    ["session", 16 << 10],
+    ["check", 256 << 10],
+    ["archive", 8 << 20],
+  ]) {
+    const [answer] = await once(announce(call, limit + 1), "response");
+    assert.equal((await json(answer)).Message, `It has more than ${limit} bytes.`);
+  }
+  const zip = async (names) => {
+    const wanted = JSON.stringify({ bucket: "files", prefix: "", names });
+    const [answer] = await once(
+      begin("archive").end(`${new URLSearchParams({ wanted })}`),
+      "response",
+    );
+    return answer.resume().statusCode;
+  };
+  assert.equal(await zip(Array(50_001).fill("open")), 400);
+  const waiting = Array.from({ length: 8 }, () => announce("archive", 100));
+  await Promise.all(waiting.map((one) => once(one, "continue")));
+  assert.equal(await zip(["open"]), 503);
+  waiting.forEach((one) => one.destroy());
+  await until("who has left makes room", async () => (await zip(["open"])) === 200);
 });
 
 test("a stored page runs nothing in the console, and has no use of its cookie", async () => {

@@ -24,11 +24,16 @@ macro_rules! asset {
     };
 }
 
-static ASSETS: [Asset; 6] = [
+static ASSETS: [Asset; 11] = [
     asset!("index.html", "text/html; charset=utf-8"),
     asset!("console.css", "text/css; charset=utf-8"),
     asset!("console.js", "text/javascript; charset=utf-8"),
+    asset!("frame.js", "text/javascript; charset=utf-8"),
     asset!("parquet.js", "text/javascript; charset=utf-8"),
+    asset!("pdf.js", "text/javascript; charset=utf-8"),
+    asset!("pdf-worker.js", "text/javascript; charset=utf-8"),
+    asset!("jbig2_nowasm_fallback.js", "text/javascript; charset=utf-8"),
+    asset!("openjpeg_nowasm_fallback.js", "text/javascript; charset=utf-8"),
     asset!("icon.svg", "image/svg+xml"),
     asset!("licenses.txt", "text/plain; charset=utf-8"),
 ];

@@ -21,6 +21,9 @@ pub(crate) struct Options {
     /// Format the sources and write the embedded files anew, and test nothing
     #[arg(long)]
     write: bool,
+    /// Tell how large and how quick the first view is, and test nothing
+    #[arg(long, conflicts_with_all = ["write", "screenshots"])]
+    first_view: bool,
     /// Keep pictures of every view in this folder: light and dark, phone and wide
     #[arg(long, value_name = "FOLDER")]
     screenshots: Option<PathBuf>,
@@ -28,6 +31,11 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     succeed(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"])?;
+    if options.first_view {
+        let mut measure = with_browser("first-view", options)?;
+        let status = command::lines(&mut measure, LIMIT, |line| println!("{line}"))?;
+        return Ok(Verdict::of(status.success()));
+    }
     let mut verdict = Verdict::default();
     let scripts: &[&str] = match options.write {
         true => &["format", "check:types", "build"],
@@ -43,14 +51,20 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     Ok(verdict)
 }
 
-fn in_browser(options: &Options) -> Result<Verdict> {
+/// A script that starts Chromium and servers.
+fn with_browser(script: &str, options: &Options) -> Result<Command> {
     let chromium = std::env::var_os("CHROMIUM").map(PathBuf::from);
     let chromium = chromium.or_else(|| command::find_program("chromium"));
     let chromium = chromium.context("there is no chromium on PATH: install it, or set CHROMIUM")?;
     let program = std::path::absolute(server::program(options.server.as_deref())?)?;
-    let mut tests = npm(&["test", "--silent"])?;
-    tests.env("CHROMIUM", chromium).env("SERVER", program);
-    tests.env("DRIVES", command::target().join("console"));
+    let mut run = npm(&["run", "--silent", script])?;
+    run.env("CHROMIUM", chromium).env("SERVER", program);
+    run.env("DRIVES", command::target().join("console"));
+    Ok(run)
+}
+
+fn in_browser(options: &Options) -> Result<Verdict> {
+    let mut tests = with_browser("test", options)?;
     if let Some(folder) = &options.screenshots {
         tests.env("SCREENSHOTS", std::path::absolute(folder)?);
     }

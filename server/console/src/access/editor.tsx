@@ -1,7 +1,7 @@
 // The editor of policies. What is typed is checked by the server's own reader of policies.
 
 import { CircleAlert, CircleCheck } from "lucide-preact";
-import { useEffect, useId, useState } from "preact/hooks";
+import { useEffect, useId, useRef, useState } from "preact/hooks";
 import { call, json } from "../api/http";
 import { indented } from "../format";
 import { Button } from "../ui/parts";
@@ -40,6 +40,14 @@ function templates(bucket?: string): [string, string][] {
   ];
 }
 
+function select(area: HTMLTextAreaElement, line: number) {
+  const lines = area.value.split("\n");
+  const end = lines.slice(0, line).join("\n").length;
+  area.focus();
+  area.setSelectionRange(end - lines[line - 1].length, end);
+  area.scrollTop = (area.scrollHeight * line) / lines.length - area.clientHeight / 2;
+}
+
 /** Of a bucket's policy, which may be empty, where one is named; else of an identity's. */
 export function PolicyEditor({ bucket, initial }: { bucket?: string; initial?: string }) {
   const id = useId();
@@ -61,6 +69,8 @@ export function PolicyEditor({ bucket, initial }: { bucket?: string; initial?: s
     };
   }, [text]);
   const fault = verdict?.text === text ? verdict.fault : undefined;
+  const area = useRef<HTMLTextAreaElement>(null);
+  const line = Number(fault?.match(/.*\bline (\d+)/)?.[1]);
   return (
     <div class="field">
       <div class="row apart">
@@ -72,6 +82,7 @@ export function PolicyEditor({ bucket, initial }: { bucket?: string; initial?: s
         </div>
       </div>
       <textarea
+        ref={area}
         id={id}
         name="policy"
         class="mono"
@@ -102,6 +113,11 @@ export function PolicyEditor({ bucket, initial }: { bucket?: string; initial?: s
           </p>
         )}
       </div>
+      {line > 0 && (
+        <div>
+          <Button onClick={() => select(area.current!, line)}>Go to line {line}</Button>
+        </div>
+      )}
     </div>
   );
 }

@@ -1,6 +1,6 @@
 // Groups: their members and policies.
 
-import { Plus, Trash2, Users as People } from "lucide-preact";
+import { Pencil, Plus, Trash2, Users as People } from "lucide-preact";
 import { admin } from "../api/admin";
 import { may } from "../api/session";
 import { count } from "../format";
@@ -63,11 +63,18 @@ export function Groups() {
           ["Members", (group) => count(group.members.length, "user"), "minor"],
           ["Policies", (group) => <Badges of={names(group.policy)} />, "minor"],
           actions<Group>((group) => (
-            <IconButton
-              icon={Trash2}
-              label={`Delete ${group.name}`}
-              onClick={() => remove(group)}
-            />
+            <>
+              <IconButton
+                icon={Pencil}
+                label={`Edit ${group.name}`}
+                onClick={() => show(<GroupForm group={group} />)}
+              />
+              <IconButton
+                icon={Trash2}
+                label={`Delete ${group.name}`}
+                onClick={() => remove(group)}
+              />
+            </>
           )),
         ]}
       />

@@ -1,6 +1,6 @@
 // Further access keys: one's own, or those of the user that the address names.
 
-import { KeyRound, Plus, Trash2, TriangleAlert } from "lucide-preact";
+import { KeyRound, Pencil, Plus, Trash2, TriangleAlert } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin, tell } from "../api/admin";
 import { json } from "../api/http";
@@ -89,11 +89,14 @@ export function Keys() {
           ["Rights", (key) => (key.impliedPolicy ? "Inherited" : "Restricted"), "minor"],
           ["Expires", (key) => (endOf(key) ? moment(endOf(key)) : "Never"), "minor"],
           actions<Key>((key) => (
-            <IconButton
-              icon={Trash2}
-              label={`Delete ${key.accessKey}`}
-              onClick={() => remove(key)}
-            />
+            <>
+              <IconButton icon={Pencil} label={`Edit ${key.accessKey}`} onClick={() => edit(key)} />
+              <IconButton
+                icon={Trash2}
+                label={`Delete ${key.accessKey}`}
+                onClick={() => remove(key)}
+              />
+            </>
           )),
         ]}
       />

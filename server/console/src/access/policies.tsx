@@ -1,6 +1,6 @@
 // Named policies, which users and groups are given.
 
-import { Plus, ShieldCheck, Trash2 } from "lucide-preact";
+import { Pencil, Plus, ShieldCheck, Trash2 } from "lucide-preact";
 import { admin } from "../api/admin";
 import { may } from "../api/session";
 import { indented } from "../format";
@@ -59,12 +59,18 @@ export function Policies() {
             ),
           ],
           ["Allows", ([, policy]) => <Badges of={allowed(policy)} />, "minor"],
-          actions<[string, Policy]>(
-            ([name]) =>
-              may("DeletePolicy") && (
+          actions<[string, Policy]>(([name, policy]) => (
+            <>
+              <IconButton
+                icon={Pencil}
+                label={`Edit ${name}`}
+                onClick={() => show(<PolicyForm name={name} document={indented(policy)} />)}
+              />
+              {may("DeletePolicy") && (
                 <IconButton icon={Trash2} label={`Delete ${name}`} onClick={() => remove(name)} />
-              ),
-          ),
+              )}
+            </>
+          )),
         ]}
       />
     </Page>

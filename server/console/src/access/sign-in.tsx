@@ -10,7 +10,11 @@ import { Button, Problem } from "../ui/parts";
 
 export const Brand = () => (
   <span class="brand">
-    <img src="icon.svg" alt="" />
+    <svg aria-hidden="true" viewBox="0 0 32 32">
+      <path fill="#14b8a6" d="M16 1.5l7 4v8l-7 4-7-4v-8z" />
+      <path fill="#0f766e" d="M8.2 15l7 4v8l-7 4-7-4v-8z" />
+      <path fill="#64748b" d="M23.8 15l7 4v8l-7 4-7-4v-8z" />
+    </svg>
     Basalt
   </span>
 );

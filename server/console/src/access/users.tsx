@@ -1,6 +1,6 @@
 // Users: their secrets, policies and groups.
 
-import { KeyRound, Plus, Trash2, User as Person } from "lucide-preact";
+import { KeyRound, Pencil, Plus, Trash2, User as Person } from "lucide-preact";
 import { admin } from "../api/admin";
 import { may } from "../api/session";
 import { href, useLoad } from "../state";
@@ -61,18 +61,27 @@ export function Users() {
           ["Status", (user) => <Enabled is={user.status === "enabled"} />],
           ["Policies", (user) => <Badges of={names(user.policyName)} />, "minor"],
           ["Groups", (user) => <Badges of={user.memberOf ?? []} />, "minor"],
-          actions<User>(({ name }) => (
+          actions<User>((user) => (
             <>
+              <IconButton
+                icon={Pencil}
+                label={`Edit ${user.name}`}
+                onClick={() => show(<UserForm user={user} />)}
+              />
               <a
                 class="icon-button"
-                href={href("keys", { user: name })}
-                aria-label={`Access keys of ${name}`}
+                href={href("keys", { user: user.name })}
+                aria-label={`Access keys of ${user.name}`}
                 title="Access keys"
               >
                 <KeyRound />
               </a>
               {may("DeleteUser") && (
-                <IconButton icon={Trash2} label={`Delete ${name}`} onClick={() => remove(name)} />
+                <IconButton
+                  icon={Trash2}
+                  label={`Delete ${user.name}`}
+                  onClick={() => remove(user.name)}
+                />
               )}
             </>
           )),

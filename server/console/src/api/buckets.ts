@@ -50,6 +50,8 @@ export const setVersioning = (bucket: string, Status: "Enabled" | "Suspended") =
 
 export const policy = (bucket: string) =>
   json(relay("GET", setting(bucket, "policy"))).then(indented, unless("NoSuchBucketPolicy", ""));
+export const isPublic = async (bucket: string) =>
+  /true/i.test(xml.text(await ask("GET", setting(bucket, "policyStatus")), "IsPublic"));
 export const setPolicy = (bucket: string, document: string) =>
   put(bucket, "policy", document.trim());
 

@@ -28,9 +28,12 @@ export const may = (action: string) =>
 
 export const readToken = () => standing.value?.session?.readToken;
 
+let looks = 0;
+
 async function look(error?: Error) {
+  const mine = ++looks;
   const told = await json<Standing>(call("GET", "session")).catch((error) => ({ error }));
-  standing.set({ error, ...told });
+  if (mine === looks) standing.set({ error, ...told });
 }
 
 export async function signIn(
@@ -55,12 +58,19 @@ export async function signInAt(name: string) {
 export async function forget() {
   await call("DELETE", "session").catch(() => {});
   drawPageToken();
+  localStorage.removeItem("signed in");
 }
 
 export async function signOut() {
   await forget();
   location.replace("./");
 }
+
+/** Known without the server. Below a path, only that knows whether the form may be shown. */
+export const hasToSignIn = () =>
+  !localStorage.getItem("signed in") &&
+  location.pathname === "/" &&
+  route.value.path !== "returned";
 
 export function begin() {
   addEventListener("sessionend", () => look(new Error("Your session has ended. Sign in again.")));

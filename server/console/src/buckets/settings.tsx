@@ -36,9 +36,20 @@ export const BucketTabs = ({ bucket, current }: Of & { current: string }) => (
   />
 );
 
+/** As much of it as this person may know. */
+export function Summary({ bucket }: Of) {
+  const isPublic = useLoad(() => buckets.isPublic(bucket)).data;
+  const versioning = useLoad(() => buckets.versioning(bucket)).data;
+  const told = [
+    isPublic !== undefined && `Access: ${isPublic ? "public" : "private"}`,
+    versioning !== undefined && `Versioning: ${versioning.toLowerCase() || "off"}`,
+  ];
+  return <>{told.filter(Boolean).join(" · ") || "\u00a0"}</>;
+}
+
 export function BucketSettings({ bucket }: Of) {
   return (
-    <Page title={bucket}>
+    <Page title={bucket} about={<Summary bucket={bucket} />}>
       <BucketTabs bucket={bucket} current="Settings" />
       <div class="columns large">
         <Versioning bucket={bucket} />

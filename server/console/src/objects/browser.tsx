@@ -17,7 +17,7 @@ import {
 import { useState } from "preact/hooks";
 import { relay, unless } from "../api/http";
 import * as s3 from "../api/s3";
-import { BucketTabs } from "../buckets/settings";
+import { BucketTabs, Summary } from "../buckets/settings";
 import { bytes, count, moment } from "../format";
 import { type Query, go, href, refresh, route, useLoad } from "../state";
 import { FormDialog, attempt, show } from "../ui/dialog";
@@ -60,6 +60,7 @@ export function Browser(where: Where) {
   return (
     <Page
       title={bucket}
+      about={<Summary bucket={bucket} />}
       actions={
         <>
           <Button icon={FolderPlus} onClick={() => show(<NewFolder {...where} />)}>

@@ -1,17 +1,17 @@
 // What an object holds. Text and tables are read by ranges and shown as text; images, sound and
-// video are attachments in elements that run nothing; a PDF goes to the browser's own viewer.
+// video are attachments in elements that run nothing; a PDF is drawn page by page.
 
 import { File, FileAudio, FileImage, FileSpreadsheet, FileText, FileVideo } from "lucide-preact";
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import * as s3 from "../api/s3";
 import { bytes, count, fileName } from "../format";
 import { useLoad } from "../state";
 import { Code, Empty, Loaded } from "../ui/parts";
 import { Table } from "../ui/table";
+import { Pdf } from "./paper";
 import { type Sheet, readCsv } from "./sheet";
 
 const TEXT_BYTES = 256 << 10;
-const PDF_BYTES_MAX = 64 << 20;
 
 const KINDS = [
   ["image", FileImage, /\.(png|jpe?g|gif|webp|avif|bmp|ico|svg)$/i, /^image\//],
@@ -53,32 +53,12 @@ export function Preview({ place, head }: Of) {
     case "audio":
       return <audio {...media} controls preload="metadata" aria-label={name} />;
     case "pdf":
-      return navigator.pdfViewerEnabled && head.size <= PDF_BYTES_MAX ? (
-        <Pdf place={place} head={head} />
-      ) : (
-        <None />
-      );
+      return <Pdf place={place} head={head} />;
     case "parquet":
       return <Parquet place={place} head={head} />;
     default:
       return <Text place={place} head={head} isTable={kind === "csv"} />;
   }
-}
-
-/** From memory: a PDF can read its own address, and that of an object holds the page's token. */
-function Pdf({ place, head }: Of) {
-  const load = useLoad(async () => {
-    const content = await s3.range(place, head, 0, head.size);
-    return URL.createObjectURL(new Blob([content], { type: "application/pdf" }));
-  });
-  useEffect(() => () => URL.revokeObjectURL(load.data ?? ""), [load.data]);
-  return (
-    <Loaded load={load}>
-      {(url) => (
-        <iframe class="preview" title={fileName(place.key)} src={`${url}#navpanes=0&view=FitH`} />
-      )}
-    </Loaded>
-  );
 }
 
 function Text({ place, head, isTable }: Of & { isTable: boolean }) {

@@ -27,16 +27,18 @@ const TITLES: Record<string, string> = {
   api: "API",
   identity_openid: "OpenID",
   identity_ldap: "LDAP",
-  heal: "Scrub",
+  heal: "Heal and scrub",
 };
 const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 const titleOf = (name: string) => TITLES[name] ?? sentence(name.replaceAll("_", " "));
 
 /** Without those that are taken for the sake of MinIO's scripts, and do nothing. */
-async function subsystems(): Promise<Help[]> {
+async function subsystems(prefix: string): Promise<Help[]> {
   const { keysHelp } = await tell<Help>("help-config-kv");
   const all = await Promise.all(
-    keysHelp.map(({ key }) => tell<Help>("help-config-kv", { subSys: key })),
+    keysHelp
+      .filter(({ key }) => key.startsWith(prefix))
+      .map(({ key }) => tell<Help>("help-config-kv", { subSys: key })),
   );
   for (const help of all)
     help.keysHelp = help.keysHelp.filter(
@@ -72,11 +74,15 @@ function quoted(value: string): string {
   throw new Error("A value with blanks cannot hold both kinds of quotes.");
 }
 
-export function Settings() {
-  const wanted = route.use().query.get("of") ?? "site";
+export const Settings = () => <Subsystems title="Settings" prefix="" />;
+export const Providers = () => <Subsystems title="OpenID and LDAP" prefix="identity_" />;
+
+function Subsystems({ title, prefix }: { title: string; prefix: string }) {
+  const { path, query } = route.use();
+  const wanted = query.get("of") ?? "site";
   return (
-    <Page title="Settings" about="Changes hold on all nodes, without a restart.">
-      <Loaded load={useLoad(subsystems)}>
+    <Page title={title} about="Changes hold on all nodes, without a restart.">
+      <Loaded load={useLoad(() => subsystems(prefix))}>
         {(all) => {
           const help = all.find((one) => one.subSys === wanted) ?? all[0];
           return (
@@ -84,7 +90,7 @@ export function Settings() {
               <Tabs
                 label="Settings"
                 current={titleOf(help.subSys)}
-                tabs={all.map(({ subSys }) => [titleOf(subSys), href("settings", { of: subSys })])}
+                tabs={all.map(({ subSys }) => [titleOf(subSys), href(path, { of: subSys })])}
               />
               <Subsystem help={help} />
             </>

@@ -27,7 +27,7 @@ use crate::s3::watch::Watch;
 /// Nothing inline, nothing from elsewhere, and no text ever becomes markup.
 const OF_ASSETS: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     media-src 'self'; frame-src 'self' blob:; connect-src 'self'; form-action 'self'; base-uri 'none'; \
-    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types s3-xml";
+    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types s3-xml pdf-worker";
 
 /// What holds of an answer that says nothing else.
 const USUAL: [(&str, &str); 7] = [

@@ -124,8 +124,8 @@ fn bundled(console: &Path) -> Result<Vec<Dependency>> {
     for name in ["package.json", LOCK_FILE] {
         fs::copy(console.join(name), scratch.path().join(name))?;
     }
-    let install = ["ci", "--omit=dev", "--ignore-scripts", "--no-audit", "--prefer-offline"];
-    said(Command::new("npm").current_dir(&scratch).args(install))?;
+    let install = "ci --omit=dev --omit=optional --ignore-scripts --no-audit --prefer-offline";
+    said(Command::new("npm").current_dir(&scratch).args(install.split(' ')))?;
     let lock: Value = fs::read_to_string(console.join(LOCK_FILE))?.parse().context(LOCK_FILE)?;
     let packages = lock["packages"].as_object().context("a lock file without packages")?;
     let installed = packages.iter().filter_map(|(path, package)| {
