@@ -13,6 +13,7 @@ Release: 1
 Summary: S3-compatible, erasure-coded object store
 License: Apache-2.0
 Requires(pre): /usr/sbin/useradd
+Requires(post): coreutils
 Recommends: ca-certificates
 Provides: user(basalt) group(basalt)
 
@@ -20,11 +21,13 @@ Provides: user(basalt) group(basalt)
 One program without external services, for one node or several. It takes
 MinIO's command line, environment file and clients.
 
+Report faults at the site that hosts its repository, and vulnerabilities by
+the private reporting of that site: /usr/share/doc/basalt/SECURITY.md
+
 %install
 cp -a "%{basalt_tree}/." "%{buildroot}"
 cd "%{buildroot}"
 mv usr/share/zsh/vendor-completions usr/share/zsh/site-functions
-mkdir -p etc/basalt/certs var/lib/basalt
 find . -exec touch --date="@$SOURCE_DATE_EPOCH" {} +
 
 %pre
@@ -33,6 +36,9 @@ getent passwd basalt >/dev/null ||
   useradd --system --gid basalt --home-dir /var/lib/basalt --shell /sbin/nologin basalt
 
 %post
+# Not among the files, whose owners rpm sets anew at every upgrade.
+[ -d /var/lib/basalt ] || install -d -o basalt -g basalt -m 750 /var/lib/basalt
+[ -d /etc/basalt/certs ] || install -d -g basalt -m 750 /etc/basalt/certs
 # Starts nothing: a first start fixes the drives, and nodes are upgraded one at a time.
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
@@ -50,9 +56,6 @@ fi
 
 %files
 %config(noreplace) /etc/default/basalt
-%dir %attr(755, root, root) /etc/basalt
-%dir %attr(750, root, basalt) /etc/basalt/certs
-%dir %attr(750, basalt, basalt) /var/lib/basalt
 /usr/bin/basalt
 /usr/lib/systemd/system/basalt.service
 /usr/share/bash-completion/completions/basalt

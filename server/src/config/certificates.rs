@@ -2,6 +2,7 @@
 //! its place would send data in the open.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::doubt::{Doubt, Matter};
@@ -32,12 +33,21 @@ pub(super) fn find(
         return Ok((None, authorities));
     };
     found.load().map(|_| (Some(found), authorities)).map_err(|error| {
-        Refusal::usage(
-            format!("{} cannot be used", error.file.display()),
-            error.cause,
-            error.remedy,
-        )
+        let remedy = match barrier(&error.file) {
+            Some(path) => format!(
+                "run the server as the owner of {}, or let this user read that, by chown or chmod",
+                path.display()
+            ),
+            None => error.remedy.to_owned(),
+        };
+        Refusal::usage(format!("{} cannot be used", error.file.display()), error.cause, remedy)
     })
+}
+
+/// What keeps this user from reading a file: that itself, or a directory above it.
+fn barrier(file: &Path) -> Option<&Path> {
+    let is_denied = fs::File::open(file).err()?.kind() == ErrorKind::PermissionDenied;
+    file.ancestors().find(|path| is_denied && path.symlink_metadata().is_ok())
 }
 
 /// Clients and nodes speak to a node in the same way, so URLs and certificates say the same.

@@ -152,6 +152,23 @@ the_rpm_installs_serves_and_is_removed() {
   [ -s /var/lib/basalt/data/basalt.data ]
 }
 
+what_was_given_to_another_user_stays_so() {
+  useradd --system minio-user
+  chown -R minio-user: /var/lib/basalt /etc/basalt
+  rpm --install --nodeps /packages/basalt-*.rpm
+  rpm --erase basalt
+  dpkg --install /packages/basalt_*.deb
+  echo BASALT_ADDRESS=127.0.0.1:9000 >>/etc/default/basalt
+  is_refused 'run the server as the owner of /var/lib/basalt,'
+  [ -z "$(find /var/lib/basalt /etc/basalt ! -user minio-user)" ]
+  mkdir /etc/systemd/system/basalt.service.d
+  printf '[Service]\nUser=minio-user\nGroup=minio-user\n' >/etc/systemd/system/basalt.service.d/user.conf
+  systemctl daemon-reload
+  start
+  . /var/lib/basalt/.basalt-root-data
+  get
+}
+
 passed=0
 for check in \
   the_checksums_hold \
@@ -163,7 +180,8 @@ for check in \
   a_file_that_systemd_passes_over_stops_the_start \
   https_is_served_once_there_are_certificates \
   a_purge_stops_the_server_and_keeps_its_drives \
-  the_rpm_installs_serves_and_is_removed; do
+  the_rpm_installs_serves_and_is_removed \
+  what_was_given_to_another_user_stays_so; do
   # Not as the condition of the `if`, where -e would not hold.
   (set -eux -o pipefail; $check) >/check.log 2>&1
   if [ $? -ne 0 ]; then

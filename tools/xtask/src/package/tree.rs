@@ -12,7 +12,15 @@ use crate::command;
 
 pub(super) const PROGRAM: &str = "usr/bin/basalt";
 const DEFAULTS: &str = "etc/default/basalt";
-const DOCUMENTS: [&str; 5] = ["README.md", "ARCHITECTURE.md", "SECURITY.md", "LICENSE", "docs"];
+const DOCUMENTS: [&str; 7] = [
+    "README.md",
+    "ARCHITECTURE.md",
+    "SECURITY.md",
+    "LICENSE",
+    "docs",
+    "tools/monitoring/alerts.yml",
+    "tools/monitoring/basalt.json",
+];
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "usr/share/bash-completion/completions/basalt"),
     ("fish", "usr/share/fish/vendor_completions.d/basalt.fish"),
