@@ -16,6 +16,17 @@ pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
         .with_context(|| format!("parsing {path}"))
 }
 
+/// As [`cpu_seconds`], to the nanosecond, of the threads that are there now.
+pub(crate) fn exact_cpu_seconds(pid: u32) -> Result<f64> {
+    let mut nanos = 0;
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+        // It may have ended meanwhile.
+        let Ok(text) = fs::read_to_string(thread?.path().join("schedstat")) else { continue };
+        nanos += text.split(' ').next().unwrap_or_default().parse::<u64>()?;
+    }
+    Ok(nanos as f64 / 1e9)
+}
+
 /// What a process has in memory.
 pub(crate) fn resident_bytes(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmRSS:")

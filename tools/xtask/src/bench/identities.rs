@@ -1,7 +1,12 @@
 //! `cargo xtask bench --identities`: what requests and administration take with very many users, each with an access key,
 //! a policy and a group, next to the same with a few.
+//!
+//! What it costs that somebody is kept in the store is the difference to a user of the file who has the same policy. What
+//! it costs to be anybody but root shows in a call that asks no drive; a GET reads its bucket's policy besides.
 
+use std::fs::File;
 use std::io::{self, Cursor, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -21,6 +26,9 @@ const READY: Duration = Duration::from_secs(30);
 /// Of an import of them all.
 const LIMIT: Duration = Duration::from_secs(3600);
 const REQUESTS: usize = 2000;
+/// Requests of one signer before it is the next one's turn.
+const TURN: usize = 160;
+const CONNECTIONS: usize = 8;
 const GROUPS: usize = 100;
 
 type Query = &'static [(&'static str, &'static str)];
@@ -35,33 +43,75 @@ const CALLS: [(&str, &str, &str, Query); 5] = [
 ];
 
 pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
-    let many = if options.short { 2_000 } else { 100_000 };
+    let (many, rounds) = if options.short { (2_000, 5) } else { (100_000, 101) };
     let program = server::program(options.other()?)?;
-    let launch = Launch::new(&program, &folder.join("drives"), Layout::FOUR)?;
-    let mut server = launch.start()?;
-    server.await_ready(READY)?;
-    let mut root = launch.client(LIMIT);
-    ask(&mut root, &Request::new("PUT", "bucket", ""))?;
-    ask(&mut root, &Request::new("PUT", "bucket", "key").body(b"data"))?;
-    for count in [FEW, many] {
-        let archive = archive(count)?;
+    let sites = [Site::start(&program, folder, FEW)?, Site::start(&program, folder, many)?];
+    for (name, request) in [
+        ("a call that asks no drive", Request::new("GET", "minio", "admin/v3/tier")),
+        ("a GET", Request::new("GET", "bucket", "key")),
+    ] {
+        println!("CPU for {name}, the median of {rounds} rounds");
+        compare(&sites, &request, rounds)?;
+    }
+    for site in sites {
+        site.administer()?;
+        site.server.stop()?;
+    }
+    Ok(Verdict { passed: 1, failed: 0 })
+}
+
+/// A server with so many users.
+struct Site {
+    users: usize,
+    launch: Launch,
+    server: Server,
+    /// Root, the user of the file, and an access key of the store.
+    signers: [Credentials; 3],
+}
+
+impl Site {
+    fn start(program: &Path, folder: &Path, users: usize) -> Result<Self> {
+        let mut launch = Launch::new(program, &folder.join(users.to_string()), Layout::FOUR)?;
+        let signers = [launch.credentials.clone(), declare(&mut launch)?, credentials(10)];
+        let mut server = launch.start()?;
+        server.await_ready(READY)?;
+        let (archive, mut root) = (archive(users)?, launch.client(LIMIT));
         let taken = measure(&server, || {
             ask(&mut root, &Request::new("PUT", "minio", "admin/v3/import-iam").body(&archive))
         })?;
-        println!("{count} users, each with an access key; taken in {taken}");
-        let first = measure(&server, || read_by(&launch, count.min(REQUESTS), 1))?;
-        println!("  {first} for the first requests of {} users", count.min(REQUESTS));
-        let again = measure(&server, || read_by(&launch, 1, REQUESTS))?;
-        println!("  {again} for {REQUESTS} requests of one user");
+        println!("{users} users, each with an access key; taken in {taken}");
+        // Only now: a long import would push the object out of memory on one server and not on the other.
+        ask(&mut root, &Request::new("PUT", "bucket", ""))?;
+        ask(&mut root, &Request::new("PUT", "bucket", "key").body(b"data"))?;
+        let first = measure(&server, || read_by(&launch, users.min(REQUESTS)))?;
+        println!("  {first} for the first requests of {} users", users.min(REQUESTS));
+        Ok(Self { users, launch, server, signers })
+    }
+
+    /// Microseconds of a request by each signer. They use the same connections, and so the same cores.
+    fn round(&self, clients: &mut [Client], request: &Request<'_>) -> Result<[f64; 3]> {
+        let mut round = [0.0; 3];
+        for (micros, signer) in round.iter_mut().zip(&self.signers) {
+            let before = proc::exact_cpu_seconds(self.server.pid())?;
+            for client in &mut *clients {
+                client.sign_as(signer);
+                (0..TURN / CONNECTIONS).try_for_each(|_| ask(client, request))?;
+            }
+            *micros = (proc::exact_cpu_seconds(self.server.pid())? - before) * 1e6 / TURN as f64;
+        }
+        Ok(round)
+    }
+
+    fn administer(&self) -> Result<()> {
+        println!("With {} users", self.users);
+        let mut root = self.launch.client(LIMIT);
         for (name, method, call, query) in CALLS {
             let path = format!("admin/v3/{call}");
             let request = Request::new(method, "minio", &path).query(query);
-            let taken = measure(&server, || ask(&mut root, &request))?;
-            println!("  {taken} for {name}");
+            println!("  {} for {name}", measure(&self.server, || ask(&mut root, &request))?);
         }
+        Ok(())
     }
-    server.stop()?;
-    Ok(Verdict { passed: 1, failed: 0 })
 }
 
 fn ask(client: &mut Client, request: &Request<'_>) -> Result<()> {
@@ -70,16 +120,61 @@ fn ask(client: &mut Client, request: &Request<'_>) -> Result<()> {
     Ok(())
 }
 
-/// So many users ask for the object, each so many times.
-fn read_by(launch: &Launch, users: usize, times: usize) -> Result<()> {
+/// So many users ask for the object, once each.
+fn read_by(launch: &Launch, users: usize) -> Result<()> {
     for user in (0..users).map(|index| index + 10) {
-        let credentials = Credentials { access: key(user), secret: secret(user) };
-        let mut client = Client::new(launch.address, &credentials, READY);
-        for _ in 0..times {
-            ask(&mut client, &Request::new("GET", "bucket", "key"))?;
-        }
+        let mut client = Client::new(launch.address, &credentials(user), READY);
+        ask(&mut client, &Request::new("GET", "bucket", "key"))?;
     }
     Ok(())
+}
+
+/// Servers and signers take turns, so that all meet the same noise.
+fn compare(sites: &[Site; 2], request: &Request<'_>, rounds: usize) -> Result<()> {
+    let connect = |site: &Site| [(); CONNECTIONS].map(|()| site.launch.client(READY));
+    let mut sites = sites.each_ref().map(|site| (site, connect(site), Vec::new()));
+    for _ in 0..rounds {
+        for (site, clients, rounds) in &mut sites {
+            rounds.push(site.round(clients, request)?);
+        }
+    }
+    for (site, _, rounds) in sites {
+        let median = |figure: fn(&[f64; 3]) -> f64| {
+            let mut figures: Vec<f64> = rounds.iter().map(figure).collect();
+            figures.sort_by(f64::total_cmp);
+            figures[figures.len() / 2]
+        };
+        println!(
+            "  {} users: an access key {:.1} us, {:+.1} beside a user of the file, {:+.1} beside root",
+            site.users,
+            median(|[_, _, kept]| *kept),
+            median(|[_, declared, kept]| kept - declared),
+            median(|[root, _, kept]| kept - root),
+        );
+    }
+    Ok(())
+}
+
+/// Gives the server a file with one user.
+fn declare(launch: &mut Launch) -> Result<Credentials> {
+    let user = Credentials { access: "declared".to_owned(), secret: secret(0) };
+    let path = launch.folder.join("users.json");
+    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
+    let users = json!([{"name": user.access, "secret": user.secret, "policy": policy()}]);
+    serde_json::to_writer(file, &users)?;
+    launch.environment.push(("BASALT_USERS_FILE", path.display().to_string()));
+    Ok(user)
+}
+
+fn policy() -> Value {
+    json!({"Version": "2012-10-17", "Statement": [
+        {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::bucket/*"]},
+        {"Effect": "Allow", "Action": ["admin:ListTier"]},
+    ]})
+}
+
+fn credentials(index: usize) -> Credentials {
+    Credentials { access: key(index), secret: secret(index) }
 }
 
 /// Time on the clock, and CPU of the server.
@@ -108,16 +203,14 @@ fn archive(count: usize) -> Result<Vec<u8>> {
         // The readers begin at the tenth.
         Value::Object((0..count + 10).map(of).collect::<Map<String, Value>>())
     };
-    let spare = json!({"Version": "2012-10-17", "Statement":
-        [{"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::*"]}]});
     let members = |group: usize| (group..count + 10).step_by(GROUPS).map(user).collect::<Vec<_>>();
     let groups = (0..GROUPS).map(|group| {
         (format!("team{group}"), json!({"status": "enabled", "members": members(group)}))
     });
     let documents = [
-        ("policies", json!({ "spare": spare })),
+        ("policies", json!({ "spare": policy(), "readers": policy() })),
         ("users", each(&|one| (user(one), json!({"secretKey": secret(one), "status": "enabled"})))),
-        ("user_mappings", each(&|one| (user(one), json!({"policy": "readonly"})))),
+        ("user_mappings", each(&|one| (user(one), json!({"policy": "readers"})))),
         ("groups", Value::Object(groups.collect())),
         (
             "svcaccts",

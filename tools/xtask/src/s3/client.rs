@@ -84,6 +84,11 @@ impl Client {
         }
     }
 
+    /// From now on, over the same connection.
+    pub(crate) fn sign_as(&mut self, credentials: &Credentials) {
+        self.signer = Signer::new(credentials.clone());
+    }
+
     /// Speaks TLS, to a server that this authority vouches for.
     pub(crate) fn trusting(self, trust: Trust) -> Self {
         Self { connection: self.connection.trusting(trust), ..self }
