@@ -78,14 +78,21 @@ pub(super) struct Scrub {
     run: u64,
     /// What was read last and was wrong. Once may be the fault of the way to the drive.
     suspect: Option<(PayloadId, u64)>,
-    /// When the present pass began, or the next one does.
-    begins: Option<Moment>,
+    pass: Pass,
     /// Shards that were found to be wrong since the drive was opened.
     unsound: u64,
     /// Payloads that come next, as far as that was looked up.
     ahead: VecDeque<PayloadId>,
     /// The pieces of the index that this pass has not read, once all payloads are behind it.
     pieces: Option<Vec<Rc<Piece>>>,
+}
+
+/// With when it began. When the next one does follows from the pace of the moment.
+#[derive(Clone, Copy)]
+enum Pass {
+    Due,
+    Begun(Moment),
+    Ended(Moment),
 }
 
 /// What is read next: a run, or a whole small shard.
@@ -115,17 +122,21 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub async fn scrub(self: &Rc<Self>, pace: Pace) -> Result<Scrubbed> {
         self.check_open()?;
         let now = self.runtime.now();
-        let begins = *self.state.borrow_mut().scrub.begins.get_or_insert(now);
-        if now < begins {
-            return Ok(Scrubbed::nothing(begins.since(now).min(REST_MAX)));
-        }
+        let began = match self.state.borrow().scrub.pass {
+            Pass::Ended(began) if now < began.plus(pace.pass) => {
+                return Ok(Scrubbed::nothing(began.plus(pace.pass).since(now).min(REST_MAX)));
+            }
+            Pass::Due | Pass::Ended(_) => now,
+            Pass::Begun(began) => began,
+        };
+        self.state.borrow_mut().scrub.pass = Pass::Begun(began);
         let Some(look) = self.next_look().await? else {
             if let Some(bytes) = self.verify_next_piece().await? {
                 let took = self.runtime.now().since(now);
                 let rest = self.state.borrow().rest(bytes, took, pace);
                 return Ok(Scrubbed::nothing(rest));
             }
-            return Ok(self.state.borrow_mut().end_pass(begins.plus(pace.pass).max(now)));
+            return Ok(self.state.borrow_mut().end_pass(began));
         };
         let read = self.verify(&look.next).await;
         let took = self.runtime.now().since(now);
@@ -216,7 +227,7 @@ impl Scrub {
     pub(super) fn resume(at: u64) -> Self {
         let payload = PayloadId(u128::from(at) << 64);
         let ahead = VecDeque::new();
-        Self { payload, run: 0, suspect: None, begins: None, unsound: 0, ahead, pieces: None }
+        Self { payload, run: 0, suspect: None, pass: Pass::Due, unsound: 0, ahead, pieces: None }
     }
 
     pub(super) fn unsound(&self) -> u64 {
@@ -241,10 +252,10 @@ impl State {
         Some(Next { payload, run: Some(run), bytes: BlockCount(1 + blocks).bytes() })
     }
 
-    fn end_pass(&mut self, next: Moment) -> Scrubbed {
+    fn end_pass(&mut self, began: Moment) -> Scrubbed {
         let is_end = self.scrub.payload > PayloadId::default();
         // A drive that was empty is looked at again soon.
-        self.scrub.begins = is_end.then_some(next);
+        self.scrub.pass = if is_end { Pass::Ended(began) } else { Pass::Due };
         self.go_on_with(PayloadId::default(), 0);
         self.scrub.ahead.clear();
         self.scrub.pieces = None;

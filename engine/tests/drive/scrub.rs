@@ -138,3 +138,23 @@ fn it_goes_on_where_it_was_after_a_restart() {
         assert_eq!(steps.len(), 5 + 1);
     });
 }
+
+#[test]
+fn a_faster_pace_does_not_wait_for_the_end_of_a_slow_pass() {
+    with_drive(&formatted_disk(35), 1, |drive, runtime| async move {
+        stage(&drive, 1).await;
+        let ends_pass = async |pace| {
+            for _ in 0..20 {
+                if drive.scrub(pace).await.expect("the drive is well").is_end {
+                    return true;
+                }
+            }
+            false
+        };
+        let slow = Pace { pass: PACE.pass * 1000, ..PACE };
+        assert!(ends_pass(slow).await);
+        runtime.sleep(PACE.pass).await;
+        assert!(!ends_pass(slow).await);
+        assert!(ends_pass(PACE).await);
+    });
+}
