@@ -19,6 +19,7 @@ pub mod onlooking;
 pub mod pools;
 pub mod providers;
 pub mod quota;
+mod rebalance;
 pub mod refusal;
 mod scanning;
 pub mod sealed;
@@ -43,6 +44,7 @@ use crate::policy::Action;
 
 use census::Census;
 use onlooking::Sight;
+pub(crate) use storage::ERASURE;
 pub use unset::Unset;
 
 /// What the paths begin with, and the version that follows.
@@ -69,6 +71,8 @@ pub enum Question {
     /// Sets, and the drives that are being filled.
     Healing,
     Pools,
+    /// How far keys have moved to pools that were added.
+    Rebalance,
     /// What drives have of the versions in a bucket.
     Walk(walk::Asked),
     /// What the background is at; `is_last` of several answers that clients read.
@@ -98,6 +102,7 @@ impl Question {
             Self::DataUsageInfo => &[Action::DataUsageInfo],
             Self::Healing | Self::Walk(_) => &[Action::Heal],
             Self::Pools => &[Action::ServerInfo, Action::Decommission],
+            Self::Rebalance => &[Action::Rebalance],
             Self::Scanning { .. } | Self::ScanningOf(_) => &[Action::ServerInfo],
             Self::Service { restarts: true, .. } => &[Action::ServiceRestart],
             Self::Service { restarts: false, .. } => &[Action::ServiceStop],
@@ -118,6 +123,10 @@ pub enum Asked<'a> {
     OfScanning,
     /// About one pool: the query says which.
     OfPool,
+    /// About keys that move to a new pool. That needs nobody who `starts` it: who asks for it is told how far it is.
+    OfRebalance {
+        starts: bool,
+    },
     /// That something is done to the nodes: the query says what.
     OfService,
     /// That versions are looked at: path, query and body say which, and how.
@@ -159,6 +168,8 @@ impl<'a> Asked<'a> {
             ("POST", operation) if operation.starts_with("heal/") => Self::OfWalk,
             ("GET", "pools/list") => Self::Known(Question::Pools),
             ("GET", "pools/status") => Self::OfPool,
+            ("GET", "rebalance/status") => Self::OfRebalance { starts: false },
+            ("POST", "rebalance/start") => Self::OfRebalance { starts: true },
             ("GET", "datausageinfo") => Self::Known(Question::DataUsageInfo),
             ("GET", "accountinfo") => Self::OfAccount,
             ("GET", _) if let Some(bucket) = operation.strip_prefix("scanner/status/") => {
@@ -235,6 +246,10 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
             Question::Pools => {
                 let now = self.store.runtime().wall();
                 Ok(self.overview.look(|sets| pools::message(places, sets, now)).to_string())
+            }
+            Question::Rebalance => {
+                let about = rebalance::About::read(&self.store).await?;
+                Ok(self.overview.look(|sets| about.message(places, sets)).to_string())
             }
             Question::Walk(asked) => {
                 let walks = walk::Walks { store: &self.store, places };

@@ -255,6 +255,7 @@ mod tests {
                 parity: vec![ClassParity { standard: 4, reduced_redundancy: 2 }; sets.len()],
                 upload_rest: Default::default(),
                 scrub: None,
+                requests_max: None,
                 origins: Default::default(),
                 region: None,
                 audits: Vec::new(),

@@ -110,7 +110,13 @@ fn section(subsystem: &'static Subsystem) -> String {
         text += &row(&[&code(one.key), &code(&variable), &code(one.usual), one.description]);
     }
     let (fixed, idle): (Vec<&Setting>, Vec<_>) = others.into_iter().partition(|one| one.is_fixed());
-    text += &sentence("Accepted without effect", idle.iter().map(|one| one.key.to_owned()));
+    if !idle.is_empty() {
+        text += "\n| accepted without effect | why |\n|---|---|\n";
+    }
+    for alike in idle.chunk_by(|one, next| one.description == next.description) {
+        let keys: Vec<String> = alike.iter().map(|one| code(one.key)).collect();
+        text += &row(&[&keys.join(", "), alike[0].description]);
+    }
     let fixed = fixed.iter().map(|one| format!("{}={}", one.key, one.usual));
     text + &sentence("No other value is possible", fixed)
 }

@@ -58,6 +58,7 @@ mod tarball;
 mod target;
 #[cfg(test)]
 mod testing;
+mod throttle;
 mod token_service;
 mod traced;
 mod unset;
@@ -67,7 +68,8 @@ mod versioning;
 mod watch;
 mod xml;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::num::NonZero;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -97,6 +99,7 @@ pub use origins::Origins;
 pub use spool::Spool;
 pub use tally::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Rejection};
 pub(crate) use target::{decode, encoded};
+pub use throttle::Throttle;
 pub use watch::Patience;
 
 /// The first path segment of what monitoring asks; no bucket can have this name.
@@ -123,6 +126,7 @@ pub struct Settings {
     pub host_id: String,
     pub patience: Patience,
     pub spool: Spool,
+    pub throttle: Throttle,
     /// Below these a host's name is a bucket's.
     pub domains: Domains,
     /// Pages of these may use the server from a browser.
@@ -172,6 +176,8 @@ struct Inner<M: Mailbox, R: Runtime> {
     host_id: String,
     patience: Patience,
     spool: Spool,
+    throttle: Throttle,
+    requests_max: Cell<Option<NonZero<usize>>>,
     domains: Domains,
     origins: RefCell<Origins>,
     health: Box<dyn Fn(Health) -> HealthAnswer>,
@@ -224,6 +230,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             host_id: configured.host_id,
             patience: configured.patience,
             spool: configured.spool,
+            throttle: configured.throttle,
+            requests_max: Cell::new(None),
             domains: configured.domains,
             origins: RefCell::new(configured.origins),
             health: node.health,
@@ -289,6 +297,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub fn adjust(&self, adjustable: &Adjustable) {
         self.inner.gate.set_region(adjustable.region.as_deref());
         self.inner.origins.replace(adjustable.origins.clone());
+        self.inner.requests_max.set(adjustable.requests_max);
         let (audits, deployment) = (Rc::clone(&self.inner.audits), self.store().deployment());
         audits.aim(&adjustable.audits);
         let audit: Option<Audit> = match audits.are_there() {

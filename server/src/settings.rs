@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use adjustable::{Adjustable, Basis};
 pub use catalog::{COMMENT, Section, Setting, Subsystem, is_variable, subsystem, subsystems};
 pub use stored::Stored;
+pub(crate) use text::{known, unknown};
 
 use crate::environment::Environment;
 use crate::identity::{self, Identities, Keys, Secret};

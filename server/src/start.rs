@@ -138,6 +138,7 @@ fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
             host_id: host_id(),
             patience: s3::Patience::default(),
             spool: s3::Spool::default(),
+            throttle: s3::Throttle::new(config.cluster.as_ref().map_or(1, |all| all.nodes.len())),
             domains: config.domains.clone(),
             public_url: config.public_url.clone(),
             console: config.console.clone(),

@@ -8,11 +8,14 @@ use std::fs;
 use std::io::{BufRead, BufReader, PipeReader, PipeWriter};
 use std::ops::Range;
 use std::path::Path;
+use std::time::Duration;
 
 use client::{Client, SECRET, USER};
 use process::{Running, basalt, free_ports, refusal, text};
+use serde_json::Value;
 
 const ROOT: [(&str, &str); 2] = [("BASALT_ROOT_USER", USER), ("BASALT_ROOT_PASSWORD", SECRET)];
+const REBALANCE: &str = "/minio/admin/v3/rebalance/status";
 
 /// What a server logs.
 struct Log {
@@ -80,6 +83,20 @@ fn held(directory: &Path, drive: &str, numbers: Range<usize>) -> usize {
     numbers.filter(is_there).count()
 }
 
+/// What `mc admin rebalance status` tells of the first pool that is as wanted, once there is one.
+fn await_rebalance(client: &Client, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    let mut told = Value::Null;
+    for _ in 0..1500 {
+        told = serde_json::from_slice(&client.get(REBALANCE)).expect("JSON");
+        let mut pools = told["pools"].as_array().expect("a list").iter();
+        if let Some(pool) = pools.find(|pool| is_wanted(pool)) {
+            return pool["progress"].clone();
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    panic!("it stays at {told}");
+}
+
 #[test]
 fn a_pool_is_added_to_a_node_and_takes_its_share() {
     let place = tempfile::tempdir().unwrap();
@@ -94,6 +111,7 @@ fn a_pool_is_added_to_a_node_and_takes_its_share() {
     let (first, _log, _) = start(&["a{1...4}"]);
     client.put("/photos", &[]);
     put(&client, 0..40);
+    assert_eq!(client.ask("GET", REBALANCE, &[], &[]).status, 404);
     first.stop();
 
     for drive in ["b1", "b2"] {
@@ -105,9 +123,12 @@ fn a_pool_is_added_to_a_node_and_takes_its_share() {
     log.await_line("pool 2 was added: 2 drives formed");
     check(&client, 0..40);
     log.await_line("payload has followed its keys");
+    let moved = await_rebalance(&client, |pool| pool["status"] == "Completed");
     put(&client, 40..80);
     check(&client, 0..80);
     second.stop();
+    assert_eq!(moved["objects"], held(place, "b1", 0..40));
+    assert!(moved["bytes"].as_u64() > Some(0), "{moved}");
     for (numbers, which) in [(0..40, "that were there"), (40..80, "that came later")] {
         let (old, new) = (held(place, "a1", numbers.clone()), held(place, "b1", numbers));
         assert!(old > 0 && new > 0 && old + new == 40, "of objects {which}: {old} and {new}");
@@ -115,6 +136,7 @@ fn a_pool_is_added_to_a_node_and_takes_its_share() {
 
     let (third, log, _) = start(&grown);
     check(&client, 0..80);
+    assert_eq!(await_rebalance(&client, |_| true), moved);
     third.stop();
     let said = log.read_to_end();
     assert!(!said.contains("formed") && !said.contains("stays down"), "{said}");
@@ -188,6 +210,7 @@ fn nodes_are_joined_by_one_that_brings_a_pool() {
     log.await_line("pool 3 was added: 2 drives formed");
     clients.iter().for_each(|client| check(client, 0..40));
     log.await_line("keys have moved");
+    await_rebalance(&clients[2], |pool| pool["progress"]["objects"].as_u64() > Some(0));
     put(&clients[2], 40..80);
     check(&clients[0], 40..80);
     joined.into_iter().for_each(Running::stop);

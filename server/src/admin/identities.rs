@@ -57,6 +57,7 @@ pub enum Call {
     ListAccessKeysOfUsers,
     ListAccessKeysInDirectory,
     ListAccessKeysOfOneInDirectory,
+    ListAccessKeysOfProviders,
     TemporaryKeyInfo,
     RevokeTemporaryKeys,
     Export,
@@ -68,7 +69,7 @@ pub enum Call {
 use Form::{Archive, Nothing, Plain, Sealed};
 
 /// Method and path, the call, what comes with it, what is answered.
-const CALLS: [(&str, &str, Call, Form, Form); 35] = [
+const CALLS: [(&str, &str, Call, Form, Form); 36] = [
     ("PUT", "add-user", Call::AddUser, Sealed, Nothing),
     ("DELETE", "remove-user", Call::RemoveUser, Nothing, Nothing),
     ("PUT", "set-user-status", Call::SetUserStatus, Nothing, Nothing),
@@ -99,6 +100,7 @@ const CALLS: [(&str, &str, Call, Form, Form); 35] = [
     ("GET", "list-access-keys-bulk", Call::ListAccessKeysOfUsers, Nothing, Sealed),
     ("GET", "idp/ldap/list-access-keys-bulk", Call::ListAccessKeysInDirectory, Nothing, Sealed),
     ("GET", "idp/ldap/list-access-keys", Call::ListAccessKeysOfOneInDirectory, Nothing, Sealed),
+    ("GET", "idp/openid/list-access-keys-bulk", Call::ListAccessKeysOfProviders, Nothing, Sealed),
     ("GET", "temporary-account-info", Call::TemporaryKeyInfo, Nothing, Sealed),
     ("POST", "revoke-tokens/builtin", Call::RevokeTemporaryKeys, Nothing, Nothing),
     ("GET", "export-iam", Call::Export, Nothing, Archive),
@@ -181,6 +183,7 @@ impl Call {
             | Self::ListAccessKeysOfUsers
             | Self::ListAccessKeysInDirectory
             | Self::ListAccessKeysOfOneInDirectory
+            | Self::ListAccessKeysOfProviders
             | Self::RevokeTemporaryKeys => return Ok(()),
         };
         asking.check(needed)
@@ -261,6 +264,7 @@ impl<M: Mailbox, R: Runtime> Context<'_, M, R> {
             Call::ListAccessKeysOfUsers => access_keys::told::of_users(self).await?,
             Call::ListAccessKeysInDirectory => access_keys::of_directory::list(self).await?,
             Call::ListAccessKeysOfOneInDirectory => access_keys::of_directory::of_one(self).await?,
+            Call::ListAccessKeysOfProviders => access_keys::of_providers::list(self).await?,
             Call::TemporaryKeyInfo => access_keys::told::temporary_key(self).await?,
             Call::RevokeTemporaryKeys => access_keys::temporary::revoke(self).await.map(done)?,
             Call::Export => return archive::export::write(self).await,
@@ -380,6 +384,7 @@ mod tests {
             Call::ListAccessKeysOfUsers,
             Call::ListAccessKeysInDirectory,
             Call::ListAccessKeysOfOneInDirectory,
+            Call::ListAccessKeysOfProviders,
             Call::RevokeTemporaryKeys,
         ];
         assert_eq!(open, expected);

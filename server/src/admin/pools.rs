@@ -12,35 +12,43 @@ use crate::node::places::Places;
 use crate::s3::iso;
 
 pub(super) fn message(places: &Places, sets: &[SetState], now: WallMs) -> Value {
-    let pools =
-        places.pools.iter().zip(&places.arguments).enumerate().map(|(id, (pool, argument))| {
-            let own = sets.iter().skip(pool.first_set).take(pool.sets);
-            let drives: Vec<&DriveStatus> =
-                own.flat_map(|set| &set.drives).map(|(_, one)| one).collect();
-            let sum = |figure: fn(&DriveStatus) -> u64| -> u64 {
-                drives.iter().copied().map(figure).sum()
-            };
-            json!({
-                "id": id,
-                "cmdline": argument,
-                "lastUpdate": iso(now.0),
-                "decommissionInfo": {
-                    "startTime": NEVER,
-                    "startSize": 0,
-                    // Bytes of the drives that answer; clients call what is free the current size.
-                    "totalSize": sum(|drive| drive.capacity_bytes),
-                    "currentSize": sum(|drive| drive.free_bytes),
-                    "complete": false,
-                    "failed": false,
-                    "canceled": false,
-                    "objectsDecommissioned": 0,
-                    "objectsDecommissionedFailed": 0,
-                    "bytesDecommissioned": 0,
-                    "bytesDecommissionedFailed": 0,
-                },
-            })
-        });
+    let pools = places.arguments.iter().enumerate().map(|(id, argument)| {
+        let sum = |figure| for_objects(places, sets, id, figure);
+        json!({
+            "id": id,
+            "cmdline": argument,
+            "lastUpdate": iso(now.0),
+            "decommissionInfo": {
+                "startTime": NEVER,
+                "startSize": 0,
+                // Clients call what is free the current size.
+                "totalSize": sum(|drive| drive.capacity_bytes),
+                "currentSize": sum(|drive| drive.free_bytes),
+                "complete": false,
+                "failed": false,
+                "canceled": false,
+                "objectsDecommissioned": 0,
+                "objectsDecommissionedFailed": 0,
+                "bytesDecommissioned": 0,
+                "bytesDecommissionedFailed": 0,
+            },
+        })
+    });
     pools.collect()
+}
+
+/// The sum of a figure over the drives of a pool that answer, less the share of parity.
+pub(super) fn for_objects(
+    places: &Places,
+    sets: &[SetState],
+    pool: usize,
+    figure: fn(&DriveStatus) -> u64,
+) -> u64 {
+    let pool = &places.pools[pool];
+    let parity = u64::from(places.parity(pool.first_set).standard);
+    let drives = sets.iter().skip(pool.first_set).take(pool.sets).flat_map(|set| &set.drives);
+    let sum: u64 = drives.map(|(_, drive)| figure(drive)).sum();
+    sum / pool.drives as u64 * (pool.drives as u64 - parity)
 }
 
 /// Of the message about `all` pools, the one that is named: by its argument of the command line, or by its number.

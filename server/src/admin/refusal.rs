@@ -57,6 +57,7 @@ reasons! {
     PolicyMalformed = 400 "XMinioMalformedIAMPolicy" "The policy is not valid.",
     PolicyNameInvalid = 400 "PolicyInvalidName" "Policy name may not contain comma",
     PolicyUnchanged = 400 "XMinioAdminPolicyChangeAlreadyApplied" "The specified policy change is already in effect.",
+    RebalanceNeedless = 501 "NotImplemented" "No pool was added. When one is, keys move to it by themselves.",
     RebalanceNotStarted = 404 "XMinioAdminRebalanceNotStarted" "Pool rebalance is not started",
     Reserved = 403 "XMinioInvalidIAMCredentials" "Credential is not allowed to be same as admin access key",
     SecretInvalid = 400 "XMinioAdminInvalidSecretKey" "The secret key is invalid.",

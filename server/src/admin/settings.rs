@@ -11,7 +11,7 @@ use crate::encoding;
 use crate::object;
 use crate::policy::Action;
 use crate::s3::iso;
-use crate::settings::{Error as Unset, Section, Setting, Settings, subsystems};
+use crate::settings::{Error as Unset, Section, Setting, Settings, known, subsystems, unknown};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
@@ -138,10 +138,10 @@ async fn history<M: Mailbox, R: Runtime>(settings: &Settings<M, R>, count: &str)
 
 /// Without a subsystem, all of them; without a key, all of the subsystem's.
 fn help(name: &str, key: &str, as_variables: bool) -> Result<String> {
-    let line = |key: &str, description: &str, has_targets: bool| {
+    let line = |key: &str, (kind, description): (&str, String), has_targets: bool| {
         json!({
             "key": key,
-            "type": "string",
+            "type": kind,
             "description": description,
             "optional": true,
             "multipleTargets": has_targets,
@@ -150,10 +150,19 @@ fn help(name: &str, key: &str, as_variables: bool) -> Result<String> {
     let (description, lines): (&str, Vec<_>) = match name {
         "" => {
             let all = subsystems().iter();
-            ("", all.map(|one| line(one.name, one.description, one.has_targets())).collect())
+            (
+                "",
+                all.map(|one| {
+                    line(one.name, ("string", one.description.to_owned()), one.has_targets())
+                })
+                .collect(),
+            )
         }
         name => {
-            let section = Section::parse(name).ok_or_else(|| unknown(name))?;
+            let section = Section::parse(name).ok_or_else(|| Unset::Refused(unknown(name)))?;
+            if !key.is_empty() {
+                known(&section, key).map_err(Unset::Refused)?;
+            }
             let subsystem = section.subsystem;
             let is_meant = |setting: &&Setting| key.is_empty() || setting.key == key;
             let settings = subsystem.settings.iter().filter(is_meant);
@@ -161,7 +170,7 @@ fn help(name: &str, key: &str, as_variables: bool) -> Result<String> {
                 true => format!("MINIO_{}", section.variable(one)),
                 false => one.key.to_owned(),
             };
-            let lines = settings.map(|one| line(&called(one), one.description, false)).collect();
+            let lines = settings.map(|one| line(&called(one), one.help(), false)).collect();
             (subsystem.description, lines)
         }
     };
@@ -172,11 +181,6 @@ fn help(name: &str, key: &str, as_variables: bool) -> Result<String> {
         "keysHelp": lines,
     })
     .to_string())
-}
-
-fn unknown(name: &str) -> Refusal {
-    let message = format!("unknown sub-system {name}").into();
-    Refusal { reason: Reason::SettingRefused, message }
 }
 
 #[cfg(test)]
@@ -193,6 +197,9 @@ mod tests {
         let names = all["keysHelp"].as_array().expect("a list").iter().map(|one| &one["key"]);
         assert!(names.clone().any(|name| name == "storage_class"), "{all}");
         assert_eq!(help("storage_class", "rrs")["keysHelp"].as_array().map(Vec::len), Some(1));
+        assert!(super::help("api", "nothing", false).is_err());
+        let idle = &help("api", "list_quorum")["keysHelp"][0];
+        assert_eq!(idle["description"], "no effect: listings always ask a quorum");
         assert!(super::help("notify_webhook", "", false).is_err());
         assert_eq!(help("audit_webhook", "")["multipleTargets"], true);
         assert!(super::help("site", "", true).is_ok_and(|text| text.contains("MINIO_SITE_REGION")));

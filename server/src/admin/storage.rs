@@ -9,7 +9,7 @@ use crate::node::overview::SetState;
 use crate::node::places::{Places, PoolPlace};
 
 /// The number of "erasure coded" among the kinds of backends.
-const ERASURE: u8 = 2;
+pub(crate) const ERASURE: u8 = 2;
 
 pub(super) fn message(places: &Places, sets: &[SetState]) -> Value {
     let (mut online, mut offline) = (BTreeMap::new(), BTreeMap::new());

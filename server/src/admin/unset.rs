@@ -1,42 +1,44 @@
 //! Questions about what this server does not have, answered as by a server that has none of it: tools ask them
 //! before they show anything.
 
-use super::call::Form;
-use super::refusal::Reason;
 use crate::policy::Action;
 
-/// One such question, and its answer.
+/// One such question.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unset {
-    path: &'static str,
+    call: (&'static str, &'static str),
     pub action: Action,
-    pub form: Form,
-    pub answer: Result<&'static str, Reason>,
+    /// JSON; or why this is not done here.
+    pub answer: Result<&'static str, &'static str>,
 }
 
-const fn told(path: &'static str, action: Action, form: Form, answer: &'static str) -> Unset {
-    Unset { path, action, form, answer: Ok(answer) }
+const fn told(path: &'static str, action: Action, answer: &'static str) -> Unset {
+    Unset { call: ("GET", path), action, answer: Ok(answer) }
 }
 
-use Form::Plain;
+const fn refused(path: &'static str, action: Action, why: &'static str) -> Unset {
+    Unset { call: ("POST", path), action, answer: Err(why) }
+}
 
-const QUESTIONS: [Unset; 6] = [
-    told("list-remote-targets", Action::GetBucketTarget, Plain, "[]"),
-    told("site-replication/info", Action::SiteReplicationInfo, Plain, r#"{"enabled":false}"#),
-    told("site-replication/status", Action::SiteReplicationInfo, Plain, r#"{"Enabled":false}"#),
-    told("tier", Action::ListTier, Plain, "[]"),
-    told("top/locks", Action::TopLocksInfo, Plain, "[]"),
-    Unset {
-        path: "rebalance/status",
-        action: Action::Rebalance,
-        form: Plain,
-        answer: Err(Reason::RebalanceNotStarted),
-    },
+const POOLS_STAY: &str = "Pools are not taken away here. Replace their drives one by one, or copy the buckets to another deployment.";
+const KEYS_MOVE: &str = "Keys move to a new pool until it has its share; that cannot be stopped.";
+
+const QUESTIONS: [Unset; 10] = [
+    told("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),
+    told("list-remote-targets", Action::GetBucketTarget, "[]"),
+    told("site-replication/info", Action::SiteReplicationInfo, r#"{"enabled":false}"#),
+    told("site-replication/status", Action::SiteReplicationInfo, r#"{"Enabled":false}"#),
+    told("tier", Action::ListTier, "[]"),
+    told("tier-stats", Action::ListTier, "[]"),
+    told("top/locks", Action::TopLocksInfo, "[]"),
+    refused("pools/cancel", Action::Decommission, POOLS_STAY),
+    refused("pools/decommission", Action::Decommission, POOLS_STAY),
+    refused("rebalance/stop", Action::Rebalance, KEYS_MOVE),
 ];
 
 impl Unset {
     pub(super) fn of(method: &str, path: &str) -> Option<Self> {
-        QUESTIONS.into_iter().find(|question| method == "GET" && question.path == path)
+        QUESTIONS.into_iter().find(|question| question.call == (method, path))
     }
 }
 
@@ -47,7 +49,7 @@ mod tests {
     #[test]
     fn every_answer_is_json() {
         for question in QUESTIONS {
-            assert_eq!(Unset::of("GET", question.path), Some(question));
+            assert_eq!(Unset::of(question.call.0, question.call.1), Some(question));
             if let Ok(answer) = question.answer {
                 assert!(serde_json::from_str::<serde_json::Value>(answer).is_ok(), "{answer}");
             }

@@ -7,16 +7,30 @@ use basalt_engine::drive::Pace;
 use super::parse_duration;
 use crate::environment::{Environment, Variable};
 use crate::refusal::Refusal;
+use crate::settings::adjustable::understood;
 
+const HOUR: Duration = Duration::from_secs(3600);
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 /// A pass a week, at 16 MiB/s at most: drives of more than 10 TB take longer, 40 TB a month.
-const MIB_PER_SECOND: u64 = 16;
-const PASS: Duration = Duration::from_secs(7 * 24 * 3600);
+const USUAL: (u64, u32) = (16, 7 * 24);
 
-/// `None`: not at all.
+/// MiB per second and the hours of a pass, by MinIO's words for its scanner.
+fn speed(word: &str) -> Option<(u64, u32)> {
+    Some(match word {
+        "fastest" => (256, 1),
+        "fast" => (64, 24),
+        "default" => USUAL,
+        "slow" => (8, 14 * 24),
+        "slowest" => (4, 28 * 24),
+        _ => return None,
+    })
+}
+
+/// `None`: not at all. A figure that is given wins over that of the speed.
 pub(crate) fn pace(environment: &Environment) -> Result<Option<Pace>, Refusal> {
+    let (mib_per_second, hours) = understood(environment, "SCANNER_SPEED", speed).unwrap_or(USUAL);
     let bandwidth = environment.get("SCRUB_BANDWIDTH");
-    let mib_per_second = bandwidth.map_or(Ok(MIB_PER_SECOND), |variable| {
+    let mib_per_second = bandwidth.map_or(Ok(mib_per_second), |variable| {
         let number = variable.value.trim().parse().ok().filter(|number| *number <= 1 << 20);
         number.ok_or_else(|| {
             let remedy =
@@ -28,18 +42,18 @@ pub(crate) fn pace(environment: &Environment) -> Result<Option<Pace>, Refusal> {
         (Some(variable), _) => Some(parse_duration(variable.value).ok_or_else(|| {
             refuse(&variable, "it is no duration of a second or more", "write it as 7d, or 12h")
         })?),
-        (None, Some(variable)) => between_scans(&variable)?,
-        (None, None) => Some(PASS),
+        (None, Some(variable)) => between_scans(&variable, HOUR * hours)?,
+        (None, None) => Some(HOUR * hours),
     };
     let pace = pass.map(|pass| Pace { bytes_per_second: mib_per_second << 20, pass });
     Ok(pace.filter(|pace| pace.bytes_per_second > 0))
 }
 
 /// As MinIO writes it: on, off, or months with the unit `m`.
-fn between_scans(variable: &Variable<'_>) -> Result<Option<Duration>, Refusal> {
+fn between_scans(variable: &Variable<'_>, when_on: Duration) -> Result<Option<Duration>, Refusal> {
     let text = variable.value.trim();
     match text {
-        "on" => return Ok(Some(PASS)),
+        "on" => return Ok(Some(when_on)),
         "off" => return Ok(None),
         _ => {}
     }
@@ -85,5 +99,15 @@ mod tests {
         assert_eq!(scan("off"), Some(None));
         assert_eq!(scan("12m"), Some(Some((16, 360))));
         assert_eq!((scan("0m"), scan("12h")), (None, None));
+    }
+
+    #[test]
+    fn the_speed_of_the_scanner_says_what_nothing_else_does() {
+        let speed = |word| ("MINIO_SCANNER_SPEED", word);
+        assert_eq!(told(&[speed("slowest")]), Some(Some((4, 28))));
+        assert_eq!(told(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "on")]), Some(Some((64, 1))));
+        assert_eq!(told(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "off")]), Some(None));
+        assert_eq!(told(&[speed("fast"), ("BASALT_SCRUB_PASS", "3d")]), Some(Some((64, 3))));
+        assert_eq!(told(&[speed("warp")]), told(&[]), "the first release started with it");
     }
 }

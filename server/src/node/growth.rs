@@ -2,53 +2,100 @@
 //! set's drives the node works that has the first of them that answers; should two work at once, they do the
 //! same.
 
+pub(crate) mod moved;
+
+use std::cell::Cell;
 use std::time::Duration;
 
 use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
+use futures_util::future::join;
 
 use super::upkeep::{Seats, has_first_that_answers};
 use crate::object::{Followed, Result, Store, Walked};
 use crate::placement::assignment::Move;
+use moved::Moved;
 
 /// Between two looks at what is next, while something moves and otherwise.
 const LOOK_SOON: Duration = Duration::from_secs(1);
 const LOOK_LATER: Duration = Duration::from_secs(30);
 /// Between two lines about progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+const KEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs for as long as the core does, if there is anything to do for it.
 pub async fn grow_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex, seats: Seats) {
     if !store.has_grown() {
         return;
     }
-    let mut growth = Growth { store: store.clone(), set, at_rest: None };
+    let moved = &Cell::new(None);
+    let growth = Growth { store: store.clone(), set, at_rest: None, moved };
+    join(growth.work_forever(seats), keep_forever(&store, set, moved)).await;
+}
+
+/// Writes what has moved whenever that has changed. It goes on beside the work, whose walks may take days.
+async fn keep_forever<M: Mailbox, R: Runtime>(
+    store: &Store<M, R>,
+    set: SetIndex,
+    moved: &Cell<Option<Moved>>,
+) {
+    let mut written = None;
     loop {
-        let has_more = match has_first_that_answers(&store, set, &seats).await {
-            true => growth.step().await,
-            false => Ok(false),
-        };
-        let pause = match has_more {
-            Ok(true) => LOOK_SOON,
-            Ok(false) => LOOK_LATER,
-            Err(error) => {
-                tracing::info!(set = set.0, %error, "keys do not move on for now; trying again");
-                LOOK_SOON
-            }
-        };
-        store.runtime().clone().sleep(pause).await;
+        store.runtime().sleep(KEEP_INTERVAL).await;
+        let Some(moved) = moved.get().filter(|moved| Some(*moved) != written) else { continue };
+        match moved.write(store, set).await {
+            Ok(()) => written = Some(moved),
+            Err(error) => tracing::debug!(set = set.0, %error, "what has moved is told later"),
+        }
     }
 }
 
-struct Growth<M: Mailbox, R: Runtime> {
+struct Growth<'a, M: Mailbox, R: Runtime> {
     store: Store<M, R>,
     set: SetIndex,
     /// The number of the assignment under which nothing was left to do for the set.
     at_rest: Option<u32>,
+    /// `None` while another node works.
+    moved: &'a Cell<Option<Moved>>,
 }
 
-impl<M: Mailbox, R: Runtime> Growth<M, R> {
+impl<M: Mailbox, R: Runtime> Growth<'_, M, R> {
+    async fn work_forever(mut self, seats: Seats) {
+        let set = self.set;
+        loop {
+            let has_more = match has_first_that_answers(&self.store, set, &seats).await {
+                true => self.step().await,
+                false => {
+                    self.moved.set(None);
+                    Ok(false)
+                }
+            };
+            let pause = match has_more {
+                Ok(true) => LOOK_SOON,
+                Ok(false) => LOOK_LATER,
+                Err(error) => {
+                    tracing::info!(set = set.0, %error, "keys do not move on for now; trying again");
+                    LOOK_SOON
+                }
+            };
+            self.store.runtime().sleep(pause).await;
+        }
+    }
+
+    fn note(&self, change: impl FnOnce(Moved) -> Moved) {
+        self.moved.set(self.moved.get().map(change));
+    }
+
+    fn rest(&mut self, assignment: u32) {
+        let (at_rest, ended_ms) = (Some(assignment), self.store.runtime().wall().0);
+        self.at_rest = at_rest;
+        self.note(|moved| match moved.at_rest == at_rest {
+            true => moved,
+            false => Moved { at_rest, ended_ms, left_ms: 0, ..moved },
+        });
+    }
+
     /// Does what is next for the set. Answers whether there may be more soon.
     async fn step(&mut self) -> Result<bool> {
         let set = self.set;
@@ -58,7 +105,11 @@ impl<M: Mailbox, R: Runtime> Growth<M, R> {
             self.open_moves().await?;
         }
         let assignment = self.store.present_assignment().await?;
+        if self.moved.get().is_none() {
+            self.moved.set(Moved::read(&self.store, set).await.ok());
+        }
         if self.at_rest == Some(assignment.number) {
+            self.rest(assignment.number);
             return Ok(false);
         }
         if let Some(one) = assignment.moves().iter().find(|one| one.from == set) {
@@ -67,7 +118,7 @@ impl<M: Mailbox, R: Runtime> Growth<M, R> {
         }
         let followed = self.follow_logs().await?;
         if followed.ended == followed.seals && assignment.moves().is_empty() {
-            self.at_rest = Some(assignment.number);
+            self.rest(assignment.number);
         }
         // What is left may wait for the end of an upload.
         Ok(followed.ended > 0)
@@ -93,15 +144,21 @@ impl<M: Mailbox, R: Runtime> Growth<M, R> {
         let mut report = Report::begin(self.store.runtime(), self.store.keys_on(one.from).await);
         let now = || self.store.runtime().now();
         let walked = self.store.move_logs(one, |walked| {
-            if let Some(pace) = report.pace(now(), walked.keys) {
+            let left_ms = report.left_ms(now(), walked.keys);
+            self.note(|moved| Moved {
+                keys_of_open_move: walked.moving - walked.failed,
+                left_ms,
+                ..moved
+            });
+            if let Some(keys_per_s) = report.pace(now(), walked.keys) {
                 tracing::info!(
                     from = one.from.0,
                     to = one.to.0,
                     looked_at = walked.keys,
                     of = report.all,
                     moved = walked.moving - walked.failed,
-                    keys_per_s = pace.per_second,
-                    left_s = pace.left_s,
+                    keys_per_s,
+                    left_s = left_ms / 1000,
                     "keys are moving"
                 );
             }
@@ -120,6 +177,7 @@ impl<M: Mailbox, R: Runtime> Growth<M, R> {
                  replace them"
             );
         } else {
+            self.note(|moved| Moved { keys: moved.keys + keys, keys_of_open_move: 0, ..moved });
             tracing::info!(from, to, keys, "keys have moved; what is stored of them follows");
         }
         Ok(walked)
@@ -127,15 +185,18 @@ impl<M: Mailbox, R: Runtime> Growth<M, R> {
 
     async fn follow_logs(&self) -> Result<Followed> {
         let set = self.set;
-        let mut report = Report::begin(self.store.runtime(), 0);
+        let before = self.moved.get().unwrap_or_default();
+        let mut report = Report::begin(self.store.runtime(), before.keys);
         let now = || self.store.runtime().now();
         let followed = self.store.follow_logs(set, |followed| {
-            if let Some(pace) = report.pace(now(), followed.bytes) {
+            let left_ms = report.left_ms(now(), followed.seals);
+            self.note(|moved| Moved { bytes: before.bytes + followed.bytes, left_ms, ..moved });
+            if let Some(bytes_per_s) = report.pace(now(), followed.bytes) {
                 tracing::info!(
                     set = set.0,
                     objects = followed.ended,
                     bytes = followed.bytes,
-                    bytes_per_s = pace.per_second,
+                    bytes_per_s,
                     "payload follows keys that have moved"
                 );
             }
@@ -153,13 +214,8 @@ impl<M: Mailbox, R: Runtime> Growth<M, R> {
 struct Report {
     began: Moment,
     told: Moment,
-    /// What there is to do in all; 0 where nobody knows.
+    /// Keys that there are to go through, about.
     all: u64,
-}
-
-struct Pace {
-    per_second: u64,
-    left_s: u64,
 }
 
 impl Report {
@@ -168,13 +224,18 @@ impl Report {
         Self { began: now, told: now, all }
     }
 
-    /// If it is time to tell of `done`.
-    fn pace(&mut self, now: Moment, done: u64) -> Option<Pace> {
+    /// So much a second, if it is time to tell of `done`.
+    fn pace(&mut self, now: Moment, done: u64) -> Option<u64> {
         if now.since(self.told) < REPORT_INTERVAL {
             return None;
         }
         self.told = now;
-        let per_second = done / now.since(self.began).as_secs().max(1);
-        Some(Pace { per_second, left_s: self.all.saturating_sub(done) / per_second.max(1) })
+        Some(done / now.since(self.began).as_secs().max(1))
+    }
+
+    /// When so many keys are done.
+    fn left_ms(&self, now: Moment, keys: u64) -> u64 {
+        let taken_ms = now.since(self.began).as_millis() as u64;
+        taken_ms.saturating_mul(self.all.saturating_sub(keys)) / keys.max(1)
     }
 }

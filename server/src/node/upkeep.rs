@@ -22,6 +22,7 @@ use basalt_net::mailbox::Mailbox;
 use basalt_net::node::NodeIndex;
 
 use crate::object::{Rested, Store};
+use crate::settings::adjustable::rest_for;
 
 /// Between two looks at the unsettled sets.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -165,13 +166,14 @@ pub async fn sweep_uploads_forever<M: Mailbox, R: Runtime>(
     store: Store<M, R>,
     set: SetIndex,
     seats: Seats,
-    rest: impl Fn() -> UploadRest,
+    setting: impl Fn() -> UploadRest,
 ) {
-    store.runtime().clone().sleep(rest().interval.min(FIRST_UPLOAD_SWEEP)).await;
+    let rest = setting();
+    rest_for(store.runtime(), rest.interval.min(FIRST_UPLOAD_SWEEP), || setting() != rest).await;
     loop {
-        let rest = rest();
+        let rest = setting();
         if !has_first_that_answers(&store, set, &seats).await {
-            store.runtime().clone().sleep(rest.interval).await;
+            rest_for(store.runtime(), rest.interval, || setting() != rest).await;
             continue;
         }
         match store.sweep_uploads(set, rest.age).await {
@@ -186,7 +188,7 @@ pub async fn sweep_uploads_forever<M: Mailbox, R: Runtime>(
             ),
             Err(error) => tracing::warn!(set = set.0, %error, "uploads were not swept"),
         }
-        store.runtime().clone().sleep(rest.interval).await;
+        rest_for(store.runtime(), rest.interval, || setting() != rest).await;
     }
 }
 

@@ -9,7 +9,7 @@ use super::flaw::Flaw;
 use super::json::Json;
 use super::key::{Facts, Key, Kind};
 use super::pattern::{Pattern, Syntax};
-use super::principal::Principals;
+use super::principal::{Principals, is_anybody};
 
 /// Longest policy, in bytes.
 pub const POLICY_BYTES_MAX: usize = 20 << 10;
@@ -163,6 +163,7 @@ impl Statement {
             }
         };
         let principals = match (home, either(members, "Principal", "NotPrincipal")?) {
+            (Home::User, Some((named, false))) if is_anybody(named) => None,
             (Home::Bucket(_), None) => return Err("it lacks its Principal".into()),
             (Home::User | Home::Declared, Some((named, _))) => {
                 return Err(Flaw::from("a user's policy names no principals").at(named));
@@ -309,8 +310,9 @@ fn check_application(
     let nothing = Facts::default();
     let applies = |action: &Action| {
         resources.iter().any(|resource| match action.scope() {
-            Scope::Service | Scope::Administration | Scope::Keys | Scope::Tokens => false,
-            Scope::Bucket => resource.matches(bucket, &nothing),
+            Scope::Administration | Scope::Keys | Scope::Tokens => false,
+            // Policies for MinIO name `s3:ListAllMyBuckets` beside a bucket's actions. No bucket is asked about it.
+            Scope::Service | Scope::Bucket => resource.matches(bucket, &nothing),
             Scope::Object => resource.may_hold_slash(),
         })
     };

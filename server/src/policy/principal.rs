@@ -140,6 +140,19 @@ fn is_account(text: &str) -> bool {
     text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
+/// Whether a Principal is empty or everybody, and so says nothing in the policy of an identity. MinIO passes over the
+/// others too; here they are refused, since the policy would hold for more people than it names.
+pub(super) fn is_anybody(principal: &Json) -> bool {
+    match principal {
+        Json::Text(name) => name.is_empty() || name == "*",
+        Json::List(names) => matches!(&names[..], [only] if is_anybody(only)),
+        Json::Object(kinds) => {
+            matches!(&kinds[..], [(kind, names)] if kind == "AWS" && is_anybody(names))
+        }
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

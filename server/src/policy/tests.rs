@@ -318,6 +318,7 @@ fn a_users_policy_names_no_principals_and_any_bucket() {
     let verdict = ask([&lists], &user("alice"), Action::ListAllMyBuckets, Resource::Service);
     assert_eq!(verdict, Verdict::Allowed);
     let text = format!(r#"{{"Statement": {}}}"#, allow("s3:GetObject", "bucket/*"));
+    let text = text.replace(r#""*""#, r#"{"AWS": "alice"}"#);
     assert!(Policy::parse(text.as_bytes(), Home::User).expect_err("refused").contains("principal"));
 }
 

@@ -2,11 +2,12 @@
 //! looks for lists only.
 
 use super::json::Json;
+use super::principal::is_anybody;
 
 /// Elements of a statement that are lists.
 const LISTS: [&str; 4] = ["Action", "NotAction", "Resource", "NotResource"];
 
-/// The same policy, with its lists.
+/// The same policy, with its lists, and without a Principal that says nothing.
 pub fn written(document: Json) -> Json {
     with_members(document, |name, value| match name {
         "Statement" => {
@@ -32,7 +33,10 @@ pub fn combined(documents: impl IntoIterator<Item = Json>) -> Json {
     Json::Object(vec![("Version".to_owned(), version), ("Statement".to_owned(), Json::List(all))])
 }
 
-fn statement(statement: Json) -> Json {
+fn statement(mut statement: Json) -> Json {
+    if let Json::Object(members) = &mut statement {
+        members.retain(|(name, value)| name != "Principal" || !is_anybody(value));
+    }
     with_members(statement, |name, value| match name {
         "Condition" => with_members(value, |_, keys| with_members(keys, |_, value| in_list(value))),
         name if LISTS.contains(&name) => in_list(value),

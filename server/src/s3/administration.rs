@@ -68,8 +68,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             Asked::OfUnset(unset) => {
                 asking.check(&[unset.action])?;
-                let told = unset.answer.map_err(Refusal::from)?;
-                self.told(unset.form, told.into(), &administrator.secret).await
+                let told = unset.answer.map_err(|why| Failure::new(Code::NotImplemented, why))?;
+                Ok(answer::json(told.to_owned()))
+            }
+            Asked::OfRebalance { starts } => {
+                asking.check(Question::Rebalance.actions())?;
+                match (self.store().has_grown(), starts) {
+                    (true, _) => Ok(answer::json((self.inner.admin)(Question::Rebalance).await?)),
+                    (false, true) => Err(Refusal::from(Reason::RebalanceNeedless).into()),
+                    (false, false) => Err(Refusal::from(Reason::RebalanceNotStarted).into()),
+                }
             }
             Asked::ToLookOn(sight) => {
                 asking.check(&[sight.action()])?;

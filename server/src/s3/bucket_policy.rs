@@ -1,4 +1,7 @@
 //! The policy of a bucket: kept as it was put, answered byte for byte.
+//!
+//! Where S3 and MinIO answer a PUT differently, MinIO's own clients (`mc`, its consoles and SDKs) get MinIO's answer. Who
+//! may do it, and what a policy allows, never depends on the client.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -16,7 +19,7 @@ use super::request::Request;
 use super::watch::Watch;
 use super::xml::Writer;
 use crate::encoding;
-use crate::policy::{Flaw, Home, POLICY_BYTES_MAX, Policy};
+use crate::policy::{Flaw, Home, Json, POLICY_BYTES_MAX, Policy};
 
 /// The setting of a bucket that holds its policy.
 pub(super) const POLICY: &str = "policy";
@@ -49,12 +52,33 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         let text =
             document_within(POLICY_BYTES_MAX, long, request, authorized, body, watch).await?;
-        self.set_policy(bucket, text).await?;
+        match request.header("user-agent").is_some_and(|agent| agent.starts_with("MinIO ")) {
+            true => self.set_policy_as_minio(bucket, text).await?,
+            false => self.set_policy(bucket, text).await?,
+        }
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 
+    /// A document without statements ends the policy: that is how consoles make a bucket private. The cause of a refusal
+    /// stands in its Message, since these clients show nothing else.
+    pub(super) async fn set_policy_as_minio(
+        &self,
+        bucket: &str,
+        text: Bytes,
+    ) -> Result<(), Failure> {
+        if has_no_statements(&text) {
+            return Ok(self.store().set_bucket_setting(bucket, POLICY, None).await?);
+        }
+        self.set_policy(bucket, text).await.map_err(|mut failure| {
+            if let Some(reason) = failure.detail("Reason") {
+                failure.message = reason.to_owned().into();
+            }
+            failure
+        })
+    }
+
     /// Puts a bucket under the policy that a document is.
-    pub(super) async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), Failure> {
+    async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), Failure> {
         self.store().bucket(bucket).await?;
         let malformed = |flaw: Flaw| {
             let reason = format!("The policy is not valid: {}.", flaw.reason);
@@ -97,5 +121,50 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let mut xml = Writer::s3("PolicyStatus");
         xml.text("IsPublic", if is_public { "true" } else { "false" });
         Ok(answer::xml(xml.finish()))
+    }
+}
+
+/// Whether a document says so, and nothing else: a misspelt element must not end a policy.
+fn has_no_statements(text: &[u8]) -> bool {
+    let Ok(Json::Object(mut members)) = Json::parse(text) else { return false };
+    members.retain(|(name, _)| !matches!(name.as_str(), "Version" | "Id" | "ID"));
+    let none = [Json::Null, Json::List(Vec::new())];
+    matches!(&members[..], [(name, value)] if name == "Statement" && none.contains(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::s3::testing::world::{Response, World, refused, world};
+
+    const MC: &str = "MinIO (linux; amd64) minio-go/v7.0.91 mc/RELEASE";
+    const PUBLIC: &str = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Principal": "*",
+        "Action": ["s3:ListAllMyBuckets", "s3:ListBucket"], "Resource": "arn:aws:s3:::bucket"}]}"#;
+
+    fn put(world: &World, agent: &str, policy: &str) -> Response {
+        world.ask("PUT", "/bucket?policy", &[("user-agent", agent)], policy.as_bytes())
+    }
+
+    #[test]
+    fn clients_that_show_the_message_alone_find_the_cause_there() {
+        let (world, policy) = (world(), PUBLIC.replace("s3:ListBucket", "s3:Lost"));
+        assert_eq!(put(&world, "Boto3", &policy).element("Message"), "Policy has invalid action");
+        let told = put(&world, MC, &policy);
+        refused(&told, 400, "MalformedPolicy");
+        assert!(told.element("Message").contains("s3:Lost"), "{}", told.text());
+    }
+
+    #[test]
+    fn tools_for_minio_make_a_bucket_public_and_private() {
+        let world = world();
+        let status = |path| world.ask_unsigned("GET", path, &[], b"").status;
+        for none in ["[]", "null"] {
+            let private = format!(r#"{{"Version": "2012-10-17", "Statement": {none}}}"#);
+            assert_eq!(put(&world, MC, PUBLIC).status, 204);
+            refused(&put(&world, "Boto3", &private), 400, "MalformedPolicy");
+            refused(&put(&world, MC, &private.replace("ment", "ments")), 400, "MalformedPolicy");
+            assert_eq!((status("/bucket"), status("/")), (200, 403));
+            assert_eq!(put(&world, MC, &private).status, 204);
+            assert_eq!(status("/bucket"), 403);
+        }
     }
 }

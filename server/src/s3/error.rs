@@ -201,6 +201,7 @@ codes! {
     SignatureDoesNotMatch = 403 "SignatureDoesNotMatch",
     SlowDown = 503 "SlowDown",
     StorageFull = 507 "XMinioStorageFull",
+    TooManyRequests = 429 "TooManyRequests",
     UriTooLong = 414 "URITooLong",
 }
 

@@ -55,6 +55,7 @@ pub(super) enum Operation {
     DeleteConfiguration(Configuration),
     /// The only ACL is the private one: setting that changes nothing.
     PutAcl,
+    PutNotification,
     /// A question whose answer is always that nothing is set.
     Unset(Unset),
     /// The removal of what is never set.
@@ -105,7 +106,7 @@ impl Unset {
 }
 
 /// Subresources: parameters that make a request ask for something else.
-const SUBRESOURCES: [&str; 36] = [
+const SUBRESOURCES: [&str; 37] = [
     "accelerate",
     "acl",
     "analytics",
@@ -129,6 +130,7 @@ const SUBRESOURCES: [&str; 36] = [
     "policyStatus",
     "publicAccessBlock",
     "replication",
+    "replication-metrics",
     "requestPayment",
     "restore",
     "retention",
@@ -199,6 +201,7 @@ impl Operation {
             Self::PutConfiguration(Configuration::PublicAccess) => "PutPublicAccessBlock",
             Self::DeleteConfiguration(Configuration::PublicAccess) => "DeletePublicAccessBlock",
             Self::PutAcl => "PutACL",
+            Self::PutNotification => "PutBucketNotification",
             Self::Unset(unset) => unset.name(),
             Self::DeleteUnset(_) => "DeleteBucketConfiguration",
         }
@@ -305,6 +308,7 @@ fn of_bucket(method: &Method, subresource: Option<&str>, query: &Query) -> Optio
         (&Method::DELETE, Some("policy")) => Some(Operation::DeleteBucketPolicy),
         (&Method::GET, Some("policyStatus")) => Some(Operation::GetBucketPolicyStatus),
         (&Method::PUT, Some("acl")) => Some(Operation::PutAcl),
+        (&Method::PUT, Some("notification")) => Some(Operation::PutNotification),
         (&Method::GET, Some(name)) => configuration(name)
             .map(Operation::GetConfiguration)
             .or_else(|| unset(name).map(Operation::Unset)),
@@ -373,7 +377,7 @@ fn unset(subresource: &str) -> Option<Unset> {
         "metrics" => Unset::Metrics,
         "notification" => Unset::Notification,
         "object-lock" => Unset::ObjectLock,
-        "replication" => Unset::Replication,
+        "replication" | "replication-metrics" => Unset::Replication,
         "requestPayment" => Unset::RequestPayment,
         "website" => Unset::Website,
         _ => return None,
@@ -463,7 +467,6 @@ mod tests {
             ("GET", "/b/k?abac"),
             ("GET", "/b?abac"),
             ("GET", "/b?events=a&events=b&prefix=&suffix=&ping=10"),
-            ("GET", "/b?replication-metrics=2"),
             ("GET", "/b/k?lambdaArn=a"),
             ("GET", "/?session-token"),
             ("DELETE", "/b/k?v12"),

@@ -212,6 +212,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         if auth::is_form(&head) {
             body.flight.asks(FORM, target.bucket.as_deref());
+            self.throttle(body.flight)?;
             return self.post_object(target, &headers, arrival, body, watch).await;
         }
         let claimant = self.claimant(&head).await?;
@@ -223,6 +224,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let hoisted = std::mem::take(&mut authenticated.hoisted);
         let request = Request::new(method, target, headers, hoisted)?;
         body.flight.asks(request.operation.name(), request.target.bucket.as_deref());
+        self.throttle(body.flight)?;
         let needs = Needs::of(&request)?;
         let admitted = self.admit(authenticated, &request, arrival).await?;
         let Needs::Known(needs) = needs else {
@@ -238,6 +240,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let asker = authorized.asker();
         let outcome = self.perform(&request, authorized, body, watch).await;
         auth::hide_absence(&asker, &needs, outcome)
+    }
+
+    fn throttle(&self, flight: &Flight) -> Result<(), Failure> {
+        if let Some(requests_max) = self.inner.requests_max.get() {
+            flight.holds(self.inner.throttle.ticket(requests_max)?);
+        }
+        Ok(())
     }
 
     /// The hash that a signature covers and does not state. The body waits meanwhile: a long one only if nothing else
@@ -342,6 +351,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 self.delete_configuration(request, authorized, which).await
             }
             Operation::PutAcl => self.put_acl(request, authorized, body, watch).await,
+            Operation::PutNotification => {
+                self.put_notification(request, authorized, body, watch).await
+            }
             Operation::DeleteUnset(_) => self.delete_unset(request, authorized).await,
             Operation::Unset(unset) => self.unset(request, authorized, unset).await,
             Operation::ListBuckets

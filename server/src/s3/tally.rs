@@ -12,6 +12,7 @@ use std::time::Duration;
 use http::StatusCode;
 
 use super::error::Code;
+use super::throttle::Ticket;
 use super::traced::Traced;
 use crate::webhook::Sent;
 
@@ -247,6 +248,7 @@ pub(super) struct Flight {
     received_bytes: Cell<u64>,
     sent_bytes: Cell<u64>,
     traced: Option<Box<Traced>>,
+    ticket: Cell<Option<Ticket>>,
 }
 
 impl Flight {
@@ -258,6 +260,7 @@ impl Flight {
             received_bytes: Cell::new(0),
             sent_bytes: Cell::new(0),
             traced,
+            ticket: Cell::new(None),
         }
     }
 
@@ -276,6 +279,10 @@ impl Flight {
         let before = self.asked.borrow_mut().replace((api, bucket));
         assert!(before.is_none(), "a request asks for one thing");
         self.tally.apis.borrow_mut().entry(api).or_default().in_flight += 1;
+    }
+
+    pub(super) fn holds(&self, ticket: Ticket) {
+        self.ticket.set(Some(ticket));
     }
 
     /// It is refused, or failed.

@@ -40,6 +40,20 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 
+    /// Takes the document that asks for no events, by which clients remove all.
+    pub(super) async fn put_notification<B: Body<Data = Bytes> + Unpin>(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+        body: &mut B,
+        watch: &Watch<R>,
+    ) -> Result<Answer<M, R>, Failure> {
+        let document = document(request, authorized, body, watch).await?;
+        self.check_exists(request).await?;
+        check_no_events(&document)?;
+        Ok(answer::empty(StatusCode::OK))
+    }
+
     /// Takes the ACL that everything has, given by name or as a document.
     pub(super) async fn put_acl<B: Body<Data = Bytes> + Unpin>(
         &self,
@@ -74,6 +88,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
         }
         Ok(())
+    }
+}
+
+pub(super) fn check_no_events(document: &[u8]) -> Result<(), Failure> {
+    match xml::parse(document, "NotificationConfiguration")?.children.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::not_implemented("The notification of events")),
     }
 }
 
@@ -169,6 +190,7 @@ mod tests {
             ("lifecycle", 404, "NoSuchLifecycleConfiguration"),
             ("object-lock", 404, "ObjectLockConfigurationNotFoundError"),
             ("replication", 404, "ReplicationConfigurationNotFoundError"),
+            ("replication-metrics=2", 404, "ReplicationConfigurationNotFoundError"),
             ("website", 404, "NoSuchWebsiteConfiguration"),
         ];
         for (name, status, code) in missing {
@@ -235,5 +257,16 @@ mod tests {
             refused(&world.ask("PUT", target, &[], other.as_bytes()), 501, "NotImplemented");
             refused(&world.ask("PUT", target, &[], b""), 400, "MalformedXML");
         }
+    }
+
+    #[test]
+    fn events_can_be_set_to_none() {
+        let world = world();
+        let put = |rules| {
+            let text = format!("<NotificationConfiguration>{rules}</NotificationConfiguration>");
+            world.ask("PUT", "/bucket?notification", &[], text.as_bytes())
+        };
+        assert_eq!(put("").status, 200);
+        refused(&put("<QueueConfiguration/>"), 501, "NotImplemented");
     }
 }

@@ -2,8 +2,11 @@
 //! nothing, from what is stored.
 
 use std::fmt;
+use std::num::NonZero;
+use std::time::Duration;
 
 use basalt_engine::drive::Pace;
+use basalt_engine::seam::Clock;
 
 use super::Stored;
 use crate::config::{scrub, upload_rest};
@@ -16,6 +19,9 @@ use crate::sign_in::Providers;
 use crate::topology::storage_class::StorageClasses;
 use crate::webhook::{self, Target};
 
+/// Between two looks of somebody who rests at the setting that says how long.
+const GLANCE: Duration = Duration::from_secs(1);
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Adjustable {
     /// By set.
@@ -23,6 +29,8 @@ pub struct Adjustable {
     pub upload_rest: UploadRest,
     /// `None`: drives are not scrubbed.
     pub scrub: Option<Pace>,
+    /// Requests of S3 that all nodes together serve at once. `None`: any number.
+    pub requests_max: Option<NonZero<usize>>,
     /// Pages of these may use the server from a browser.
     pub origins: Origins,
     /// `None`: a client may sign for any region.
@@ -45,15 +53,50 @@ impl Adjustable {
         Providers::decide(environment)?;
         let origins = environment.get("API_CORS_ALLOW_ORIGIN");
         let region = environment.first_of(&["SITE_REGION", "REGION", "REGION_NAME"]);
+        let requests_max = understood(environment, "API_REQUESTS_MAX", |text| text.parse().ok());
         Ok(Self {
             parity: parity.collect::<Result<_, _>>()?,
             upload_rest: upload_rest(environment)?,
             scrub: scrub::pace(environment)?,
+            requests_max: requests_max.and_then(NonZero::new),
             origins: origins.map_or_else(Origins::default, |one| Origins::parse(one.value)),
             region: region.map(|region| region.value.to_owned()),
             audits: webhook::targets("audit_webhook", environment)?,
             reports: webhook::targets("logger_webhook", environment)?,
         })
+    }
+}
+
+/// The value of a variable that the first release passed over. One that `read` does not understand is passed over still,
+/// so that no upgrade ends in a node that does not start.
+pub(crate) fn understood<T>(
+    environment: &Environment,
+    name: &str,
+    read: impl Fn(&str) -> Option<T>,
+) -> Option<T> {
+    let variable = environment.get(name)?;
+    let value = read(variable.value.trim());
+    if value.is_none() {
+        let (name, value) = (variable.name, variable.value);
+        tracing::warn!(
+            "{name}={value} cannot be understood and has no effect: see `basalt manual settings`"
+        );
+    }
+    value
+}
+
+/// Rests so long, or until the setting `has_changed` that said so.
+pub(crate) async fn rest_for(
+    clock: &impl Clock,
+    mut left: Duration,
+    has_changed: impl Fn() -> bool,
+) {
+    loop {
+        clock.sleep(left.min(GLANCE)).await;
+        left = left.saturating_sub(GLANCE);
+        if left.is_zero() || has_changed() {
+            return;
+        }
     }
 }
 

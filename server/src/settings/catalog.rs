@@ -7,8 +7,10 @@ use super::form::Form::{self, Count, Name, Number, OneOf, Span, Switch, Text};
 pub(super) enum Effect {
     /// What its variable of the environment does.
     Here,
-    /// Nothing: what it tunes regulates itself.
+    /// Nothing; its description says why.
     Nothing,
+    /// Nothing, and it is shown only where it was set: MinIO takes no export that names it.
+    Retired,
     /// It asks for something that is not here, and is refused.
     Refused,
 }
@@ -40,16 +42,26 @@ const fn secret(key: &'static str, effect: Effect, description: &'static str) ->
     Setting { key, usual: "", effect, is_secret: true, form: Text, description }
 }
 
-/// Shown to whoever asks, and nothing else.
-const fn told(key: &'static str, usual: &'static str) -> Setting {
-    let description = "for consoles; no effect on this server";
+/// It has nothing to act on here, for this reason.
+const fn idle(key: &'static str, usual: &'static str, description: &'static str) -> Setting {
     Setting { key, usual, effect: Effect::Nothing, is_secret: false, form: Text, description }
 }
 
-const fn tunes(key: &'static str, usual: &'static str) -> Setting {
-    let description = "no effect: this server regulates it by itself";
-    Setting { key, usual, effect: Effect::Nothing, is_secret: false, form: Text, description }
+const fn told(key: &'static str, usual: &'static str) -> Setting {
+    idle(key, usual, "it is only shown to whoever asks")
 }
+
+/// Older scripts and consoles still set it.
+const fn retired(key: &'static str) -> Setting {
+    Setting { effect: Effect::Retired, ..idle(key, "", "MinIO has given it up") }
+}
+
+const NO_REPLICATION: &str = "buckets are not replicated";
+const NO_LIFECYCLE: &str = "there are no lifecycle rules";
+const NO_EVENTS: &str = "no events are sent";
+const NO_JOBS: &str = "there are no batch jobs";
+const MAKES_WAY: &str = "the scrub makes way by how long its reads take; see scanner speed";
+const OWN_HEADERS: &str = "the console has fixed headers";
 
 const fn fixed(key: &'static str, usual: &'static str) -> Setting {
     let description = "no other value is possible here";
@@ -83,7 +95,7 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
         name: "site",
         description: "name and region of the deployment",
         settings: &[
-            tunes("name", "").of(Name),
+            told("name", "").of(Name),
             here("region", "", "region that clients sign for; any by default").of(Name),
         ],
     },
@@ -98,33 +110,50 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
         name: "api",
         description: "what clients may ask, and for how long uploads rest",
         settings: &[
-            tunes("requests_max", "0").of(Count),
-            tunes("cluster_deadline", "10s").of(Span),
+            here("requests_max", "0", "S3 requests at once, divided among the nodes; 0 for any")
+                .of(Count),
+            idle(
+                "cluster_deadline",
+                "10s",
+                "health is told from what a node knows, without waiting",
+            )
+            .of(Span),
             here(
                 "cors_allow_origin",
                 "*",
                 "origins that browsers may ask from, separated by commas",
             ),
-            tunes("remote_transport_deadline", "2h").of(Span),
-            tunes("list_quorum", "strict")
+            idle("remote_transport_deadline", "2h", "no request is handed on to another server")
+                .of(Span),
+            idle("list_quorum", "strict", "listings always ask a quorum")
                 .of(OneOf(&["strict", "optimal", "reduced", "disk", "auto"])),
-            tunes("replication_priority", "auto").of(OneOf(&["slow", "fast", "auto"])),
-            tunes("replication_max_workers", "500").of(Count),
-            tunes("replication_max_lrg_workers", "10").of(Count),
-            tunes("transition_workers", "100").of(Count),
+            idle("replication_priority", "auto", NO_REPLICATION)
+                .of(OneOf(&["slow", "fast", "auto"])),
+            idle("replication_max_workers", "500", NO_REPLICATION).of(Count),
+            idle("replication_max_lrg_workers", "10", NO_REPLICATION).of(Count),
+            idle("transition_workers", "100", NO_LIFECYCLE).of(Count),
             here(
                 "stale_uploads_cleanup_interval",
                 "6h",
                 "how often it is looked for uploads that rest",
             ),
             here("stale_uploads_expiry", "24h", "how long a multipart upload may rest"),
-            tunes("delete_cleanup_interval", "5m").of(Span),
-            tunes("disable_odirect", "").of(Switch),
-            tunes("odirect", "on").of(Switch),
+            idle(
+                "delete_cleanup_interval",
+                "5m",
+                "there is no trash: what is deleted is freed at once",
+            )
+            .of(Span),
+            retired("disable_odirect").of(Switch),
+            idle("odirect", "on", "direct I/O is used wherever a file system has it").of(Switch),
             fixed("gzip_objects", "off"),
             fixed("root_access", "on"),
-            tunes("sync_events", "off").of(Switch),
+            idle("sync_events", "off", NO_EVENTS).of(Switch),
             fixed("object_max_versions", "9223372036854775807"),
+            retired("requests_deadline").of(Span),
+            retired("ready_deadline").of(Span),
+            retired("replication_workers").of(Count),
+            retired("replication_failed_workers").of(Count),
         ],
     },
     Subsystem {
@@ -133,8 +162,13 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
         settings: &[
             here("standard", "", "parity of STANDARD, as EC:4"),
             here("rrs", "", "parity of REDUCED_REDUNDANCY, as EC:2"),
-            tunes("optimize", "availability").of(OneOf(&["availability", "capacity"])),
-            tunes("inline_block", ""),
+            idle(
+                "optimize",
+                "availability",
+                "parity is never raised for drives that are away: they get their shards later",
+            )
+            .of(OneOf(&["availability", "capacity"])),
+            idle("inline_block", "", "the format says which objects are small"),
         ],
     },
     Subsystem {
@@ -142,28 +176,32 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
         description: "how drives are verified in the background",
         settings: &[
             here("bitrotscan", "on", "on, off, or the months that a pass may take, as 12m"),
-            tunes("max_sleep", "250ms").of(Span),
-            tunes("max_io", "100").of(Count),
-            tunes("drive_workers", "").of(Count),
+            idle("max_sleep", "250ms", MAKES_WAY).of(Span),
+            idle("max_io", "100", MAKES_WAY).of(Count),
+            idle("drive_workers", "", "a new drive is filled by a fixed number of keys at a time")
+                .of(Count),
         ],
     },
     Subsystem {
         name: "scanner",
-        description: "how much the background does; it gives way to requests by itself",
+        description: "how fast drives are verified",
         settings: &[
-            tunes("speed", "default").of(OneOf(&["fastest", "fast", "default", "slow", "slowest"])),
-            tunes("idle_speed", "").of(Switch),
-            tunes("alert_excess_versions", "100").of(Count),
-            tunes("alert_excess_folders", "65536").of(Count),
-            tunes("delay", "").of(Number),
-            tunes("max_wait", "").of(Span),
-            tunes("cycle", "").of(Span),
+            here("speed", "default", "slowest, slow, default, fast or fastest")
+                .of(OneOf(&["fastest", "fast", "default", "slow", "slowest"])),
+            idle("idle_speed", "", MAKES_WAY).of(Switch),
+            idle("alert_excess_versions", "100", NO_EVENTS).of(Count),
+            idle("alert_excess_folders", "50000", NO_EVENTS).of(Count),
+            retired("delay").of(Number),
+            retired("max_wait").of(Span),
+            retired("cycle").of(Span),
         ],
     },
     Subsystem {
         name: "drive",
         description: "when a drive is given up",
-        settings: &[tunes("max_timeout", "30s").of(Span)],
+        settings: &[
+            idle("max_timeout", "30s", "a drive is judged by how fast the others answer").of(Span)
+        ],
     },
     Subsystem {
         name: "identity_openid",
@@ -241,37 +279,63 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
     Subsystem {
         name: "callhome",
         description: "MinIO's support, which this server does not call",
-        settings: &[fixed("enable", "off"), tunes("frequency", "24h").of(Span)],
+        settings: &[fixed("enable", "off"), idle("frequency", "24h", "nobody is called").of(Span)],
     },
     Subsystem {
         name: "batch",
         description: "jobs in the background",
         settings: &[
-            tunes("replication_workers_wait", "0ms").of(Span),
-            tunes("keyrotation_workers_wait", "0ms").of(Span),
-            tunes("expiration_workers_wait", "0ms").of(Span),
+            idle("replication_workers_wait", "0ms", NO_JOBS).of(Span),
+            idle("keyrotation_workers_wait", "0ms", NO_JOBS).of(Span),
+            idle("expiration_workers_wait", "0ms", NO_JOBS).of(Span),
         ],
     },
     Subsystem {
         name: "ilm",
         description: "jobs of lifecycle rules",
         settings: &[
-            tunes("transition_workers", "100").of(Count),
-            tunes("expiration_workers", "100").of(Count),
+            idle("transition_workers", "100", NO_LIFECYCLE).of(Count),
+            idle("expiration_workers", "100", NO_LIFECYCLE).of(Count),
         ],
     },
     Subsystem {
         name: "browser",
         description: "headers of the console",
         settings: &[
-            tunes("csp_policy", ""),
-            tunes("hsts_seconds", "0").of(Count),
-            tunes("hsts_include_subdomains", "off").of(Switch),
-            tunes("hsts_preload", "off").of(Switch),
-            tunes("referrer_policy", "strict-origin-when-cross-origin"),
+            idle("csp_policy", "", OWN_HEADERS),
+            idle("hsts_seconds", "0", OWN_HEADERS).of(Count),
+            idle("hsts_include_subdomains", "off", OWN_HEADERS).of(Switch),
+            idle("hsts_preload", "off", OWN_HEADERS).of(Switch),
+            idle("referrer_policy", "strict-origin-when-cross-origin", OWN_HEADERS),
         ],
     },
 ];
+
+/// MinIO's subsystems for what this server does not have. They are off, and stay so.
+const ABSENT: [&str; 17] = [
+    "audit_kafka",
+    "compression",
+    "etcd",
+    "identity_plugin",
+    "identity_tls",
+    "lambda_webhook",
+    "notify_amqp",
+    "notify_elasticsearch",
+    "notify_kafka",
+    "notify_mqtt",
+    "notify_mysql",
+    "notify_nats",
+    "notify_nsq",
+    "notify_postgres",
+    "notify_redis",
+    "notify_webhook",
+    "policy_plugin",
+];
+
+/// Of `subsystem` or `subsystem:target`.
+pub(super) fn is_absent(name: &str) -> bool {
+    ABSENT.contains(&name.split_once(':').map_or(name, |(subsystem, _)| subsystem))
+}
 
 pub fn subsystems() -> &'static [Subsystem] {
     SUBSYSTEMS
@@ -354,6 +418,17 @@ impl Subsystem {
 impl Setting {
     const fn of(self, form: Form) -> Self {
         Self { form, ..self }
+    }
+
+    /// What `mc` shows of it: the kind of its value, and what it does.
+    pub fn help(&self) -> (&'static str, String) {
+        let Self { description, usual, .. } = self;
+        let text = match self.effect {
+            Effect::Here => (*description).to_owned(),
+            Effect::Nothing | Effect::Retired => format!("no effect: {description}"),
+            Effect::Refused => format!("{description} than {usual:?}"),
+        };
+        (self.form.name(), text)
     }
 
     pub fn is_fixed(&self) -> bool {

@@ -17,6 +17,16 @@ pub(super) enum Form {
 }
 
 impl Form {
+    /// In the words of `mc`'s help.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Text | Self::Name | Self::OneOf(_) => "string",
+            Self::Count | Self::Number => "number",
+            Self::Span => "duration",
+            Self::Switch => "on|off",
+        }
+    }
+
     /// Fails with what is wanted. An empty value says nothing.
     pub(super) fn check(self, value: &str) -> Result<(), String> {
         let (fits, wanted) = match self {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use super::catalog::{COMMENT, Effect, SUBSYSTEMS, Section, Setting, Subsystem};
+use super::catalog::{COMMENT, Effect, SUBSYSTEMS, Section, Setting, Subsystem, is_absent};
 use super::stored::Stored;
 use crate::environment::Environment;
 
@@ -14,8 +14,8 @@ impl Stored {
     /// What lines say is added.
     pub(super) fn with(&self, text: &str) -> Result<Self, String> {
         let mut stored = self.clone();
-        let mut says_something = false;
-        for line in lines(text) {
+        let mut says_something = lines(text).any(leaves_off);
+        for line in lines(text).filter(|line| !leaves_off(line)) {
             let (section, rest) = named(line)?;
             for (key, value) in pairs(rest)? {
                 stored.add(&section, &key, value)?;
@@ -28,7 +28,7 @@ impl Stored {
     /// As [`Self::with`], of an export, which names every setting.
     pub(super) fn with_exported(&self, text: &str) -> Result<Self, String> {
         let mut stored = self.clone();
-        for line in lines(text) {
+        for line in lines(text).filter(|line| !leaves_off(line)) {
             let (section, rest) = named(line)?;
             for (key, value) in pairs(rest)? {
                 if (section.subsystem.name, &key[..], &value[..]) != USUAL_OF_MINIO {
@@ -42,7 +42,7 @@ impl Stored {
     /// `text` names a subsystem or a target of it, and perhaps keys.
     pub(super) fn without(&self, text: &str) -> Result<Self, String> {
         let mut stored = self.clone();
-        for line in lines(text) {
+        for line in lines(text).filter(|line| !is_absent(split(line).0)) {
             let (section, rest) = named(line)?;
             let keys: Vec<&str> = rest.split_whitespace().collect();
             if keys.is_empty() {
@@ -79,10 +79,10 @@ impl Stored {
             }
         }
         text.push_str(&name);
-        for Setting { key, usual, is_secret, .. } in settings {
+        for Setting { key, usual, is_secret, effect, .. } in settings {
             let value = match self.get(&name, key) {
                 Some(value) => value,
-                None if *is_secret => continue,
+                None if *is_secret || *effect == Effect::Retired => continue,
                 None => usual,
             };
             let _ = write!(text, " {key}={}", quoted(value));
@@ -96,11 +96,21 @@ impl Stored {
 
     /// The lines of a subsystem, with those of its targets, or of one section.
     pub fn lines(&self, name: &str, environment: &Environment) -> Result<String, String> {
+        if is_absent(name) && !name.contains(':') {
+            return Ok(format!("{name} enable=off\n"));
+        }
         let section = Section::parse(name).ok_or_else(|| unknown(name))?;
+        let Section { subsystem, target } = section;
+        let targets = self.targets(subsystem, environment);
+        if !targets.contains(target) {
+            return Err(format!(
+                "there is no target `{target}` for subsystem `{}`",
+                subsystem.name
+            ));
+        }
         if name.contains(':') {
             return Ok(self.line(&section, environment));
         }
-        let targets = self.targets(section.subsystem, environment);
         let lines = targets.iter().map(|target| {
             let section = Section { target: target.as_str(), ..section };
             self.line(&section, environment)
@@ -126,6 +136,11 @@ impl Stored {
 pub(super) fn without_secrets(text: &str) -> Result<String, String> {
     let mut kept = String::new();
     for line in lines(text) {
+        if leaves_off(line) {
+            // Which of its keys are secrets is not known here.
+            let _ = writeln!(kept, "{} enable=off", split(line).0);
+            continue;
+        }
         let (section, rest) = named(line)?;
         let pairs = pairs(rest)?;
         let is_secret = |key: &str| section.subsystem.setting(key).is_some_and(|one| one.is_secret);
@@ -157,16 +172,31 @@ pub(super) fn lines(text: &str) -> impl Iterator<Item = &str> {
     lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
+/// What a line is about, and the rest.
+fn split(line: &str) -> (&str, &str) {
+    line.split_once(char::is_whitespace).unwrap_or((line, ""))
+}
+
+/// Whether it switches off what this server does not have.
+fn leaves_off(line: &str) -> bool {
+    let (name, rest) = split(line);
+    let is_off = |(key, value): &(String, String)| key == "enable" && value == "off";
+    is_absent(name) && pairs(rest).is_ok_and(|pairs| pairs.iter().any(is_off))
+}
+
 fn named(line: &str) -> Result<(Section<'_>, &str), String> {
-    let (name, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+    let (name, rest) = split(line);
     Ok((Section::parse(name).ok_or_else(|| unknown(name))?, rest))
 }
 
-fn unknown(name: &str) -> String {
-    format!("unknown sub-system {name}")
+pub(crate) fn unknown(name: &str) -> String {
+    match is_absent(name) {
+        true => format!("this server does not have MinIO's sub-system {name}: leave it out"),
+        false => format!("unknown sub-system {name}"),
+    }
 }
 
-fn known(section: &Section<'_>, key: &str) -> Result<&'static Setting, String> {
+pub(crate) fn known(section: &Section<'_>, key: &str) -> Result<&'static Setting, String> {
     let unknown = || format!("unknown key {key:?} of the sub-system {}", section.subsystem.name);
     section.subsystem.setting(key).ok_or_else(unknown)
 }
@@ -297,5 +327,25 @@ mod tests {
         assert_eq!(Stored::default().with_exported(text), Ok(Stored::default()));
         let set = Stored::default().with("heal bitrotscan=off").expect("known");
         assert_eq!(set.get("heal", "bitrotscan"), Some("off"));
+    }
+
+    /// Consoles have a page for each subsystem, and send all fields of it.
+    #[test]
+    fn what_minio_has_beside_is_off() {
+        let (none, environment) = (Stored::default(), Environment::default());
+        assert_eq!(none.lines("etcd", &environment).as_deref(), Ok("etcd enable=off\n"));
+        let off = "notify_webhook:a enable=off auth_token=hidden";
+        for done in [none.with(off), none.with_exported(off), none.without("compression")] {
+            assert_eq!(done.as_ref(), Ok(&none));
+        }
+        assert_eq!(without_secrets(off).as_deref(), Ok("notify_webhook:a enable=off"));
+        assert!(none.with("compression enable=on").is_err());
+        assert!(none.lines("audit_webhook:never", &environment).is_err());
+        let stored = none.with(r#"api replication_workers="" requests_deadline="1m""#);
+        let line = stored.expect("known").lines("api", &environment).expect("known");
+        assert!(
+            line.contains("requests_deadline=1m") && !line.contains("disable_odirect"),
+            "{line}"
+        );
     }
 }

@@ -161,7 +161,7 @@ impl Provider {
     }
 
     /// Tells it from others that may have its name later: sessions are good with this one alone.
-    pub(super) fn fingerprint(&self) -> String {
+    pub(crate) fn fingerprint(&self) -> String {
         let text = format!("openid\n{}\n{}", self.config_url, self.client_id);
         BASE64.encode(&Sha256::digest(text)[..16])
     }

@@ -1,11 +1,12 @@
 //! Further access keys of a user or of root, which MinIO calls service accounts. [`told`] says what there is,
-//! [`of_directory`] is about those of people whom a directory knows, [`temporary`] about those that end by themselves.
+//! [`of_directory`] and [`of_providers`] are about those of guests, [`temporary`] about those that end by themselves.
 //!
 //! Everybody may make, see and remove its own, unless a policy denies it. No key can do more than whoever it is
 //! of, and none gets more than whoever made it: only root makes keys of root, and a key that a policy binds makes
 //! keys of its own user that are bound by the same.
 
 pub(super) mod of_directory;
+pub(super) mod of_providers;
 pub(super) mod temporary;
 pub(super) mod told;
 

@@ -12,6 +12,7 @@ use basalt_net::mailbox::Mailbox;
 
 use super::{Bay, Host};
 use crate::object::Store;
+use crate::settings::adjustable::rest_for;
 
 /// Between two looks whether there is a drive to scrub, and whether others tell who needs a shard.
 const WAIT: Duration = Duration::from_secs(10);
@@ -27,11 +28,12 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     ) {
         loop {
             let drive = self.drive().filter(|drive| self.is_to_be_scrubbed(drive));
-            let rest = match drive.zip(pace()) {
+            let present = pace();
+            let rest = match drive.zip(present) {
                 Some((drive, pace)) => self.scrub_step(&drive, &store, pace).await,
                 None => WAIT,
             };
-            self.runtime.sleep(rest).await;
+            rest_for(&self.runtime, rest, || pace() != present).await;
         }
     }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::admin::asking::Asking;
 use crate::admin::call::Parameters;
 use crate::admin::identities::Context;
-use crate::admin::{Question, quota};
+use crate::admin::{ERASURE, Question, quota};
 use crate::object::Versioning;
 use crate::policy::Action;
 use crate::s3::auth::Asker;
@@ -30,7 +30,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 let told: Value = serde_json::from_str(&told).expect("it was written here");
                 told["Backend"].clone()
             }
-            false => json!({}),
+            // Consoles offer versions only where objects are erasure coded.
+            false => json!({ "Type": ERASURE }),
         };
         Ok(json!({ "AccountName": asking.user, "Server": backend, "Policy": policy }))
     }

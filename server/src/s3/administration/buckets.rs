@@ -18,6 +18,7 @@ use crate::s3::configuration::Configuration;
 use crate::s3::error::Failure;
 use crate::s3::request::check_bucket_name;
 use crate::s3::tagging::BUCKET_TAGS;
+use crate::s3::unset::check_no_events;
 use crate::s3::xml::Writer;
 use crate::s3::{Server, versioning, xml};
 
@@ -156,7 +157,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 let (versioning, exempt) = versioning::parse(&text)?;
                 Ok(self.store().set_versioning(bucket, versioning, exempt).await?)
             }
-            Document::Policy => self.set_policy(bucket, text.into()).await,
+            Document::Policy => self.set_policy_as_minio(bucket, text.into()).await,
             Document::Tagging => self.tag_bucket(bucket, &text).await,
             Document::Cors => self.configure_bucket(bucket, Configuration::Cors, &text).await,
             Document::Ownership => {
@@ -165,16 +166,17 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Document::PublicAccess => {
                 self.configure_bucket(bucket, Configuration::PublicAccess, &text).await
             }
-            Document::Notification => {
-                match xml::parse(&text, "NotificationConfiguration")?.children.is_empty() {
-                    true => Ok(()),
-                    false => lacks("Notification of events"),
-                }
-            }
+            Document::Notification => check_no_events(&text),
             Document::Lifecycle => lacks("Lifecycle of objects"),
             Document::Encryption => lacks("Encryption by the server"),
             Document::Quota => Ok(self.store().set_quota(bucket, quota::parse(&text)?).await?),
             Document::ObjectLock => lacks("Object lock"),
+            // MinIO writes it of every bucket, and in XML whatever its name says.
+            Document::Targets
+                if xml::parse(&text, "BucketTargets").is_ok_and(|all| all.children.is_empty()) =>
+            {
+                Ok(())
+            }
             Document::Replication | Document::Targets => lacks("Replication of a bucket"),
         }
     }

@@ -4,6 +4,7 @@
 //! Policies are read for each request of somebody other than root. One that cannot be read fails the
 //! request; one that cannot be understood denies it.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -193,9 +194,9 @@ impl Asker {
         resource: Resource<'_>,
         more: &[(Name, Fact)],
     ) -> Verdict {
-        let mut facts = self.facts.clone();
+        let mut facts = Cow::Borrowed(&self.facts);
         for (name, fact) in more {
-            facts.set(Key::Named(*name), fact.clone());
+            facts.to_mut().set(Key::Named(*name), fact.clone());
         }
         let question = Question { caller: &self.caller, action, resource, facts: &facts };
         self.verdict(&question, None, None)
@@ -218,12 +219,12 @@ impl Asker {
             Identity::Root => return Ok(()),
             Identity::User(_) | Identity::Anonymous => {}
         }
-        let mut facts = self.facts.clone();
+        let mut facts = Cow::Borrowed(&self.facts);
         if let Some(version) = &need.version {
-            facts.set_text(Name::VersionId, version.as_str());
+            facts.to_mut().set_text(Name::VersionId, version.as_str());
         }
         if let Some(tags) = tags {
-            facts::add_existing_tags(&mut facts, tags);
+            facts::add_existing_tags(facts.to_mut(), tags);
         }
         let question = Question {
             caller: &self.caller,

@@ -146,6 +146,7 @@ impl Needs {
             O::PutConfiguration(which) | O::DeleteConfiguration(which) => bucket(changing(which)),
             O::PutAcl if request.target.key.is_some() => Ok(vec![version(PUT_ACL)]),
             O::PutAcl => bucket(Action::PutBucketAcl),
+            O::PutNotification => bucket(Action::PutBucketNotification),
             O::Unset(Unset::Acl) if request.target.key.is_some() => Ok(vec![version(GET_ACL)]),
             O::Unset(Unset::Lock) => object(Action::GetObjectRetention),
             O::Unset(unset) => bucket(reading(unset)),

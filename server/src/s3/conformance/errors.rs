@@ -179,6 +179,13 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
             pipe.send(&signed("GET", "/bucket/key").sign().wire(b""));
             world.answer(&pipe, false)
         }
+        Code::TooManyRequests => {
+            let world = World::new(1);
+            world.adjust(&[("MINIO_API_REQUESTS_MAX", "1")]);
+            let answers =
+                world.ask_together(&[("PUT", "/one", &[], b""), ("PUT", "/two", &[], b"")]);
+            answers.into_iter().max_by_key(|answer| answer.status).expect("there are two")
+        }
         Code::UriTooLong => get(&format!("/bucket?prefix={}", "p".repeat(9 << 10))),
         // A fault of the server; two that race for a bucket; a drive that is full; a bucket that is nothing to who
         // asks; told in JSON, or as the service of temporary credentials tells it.

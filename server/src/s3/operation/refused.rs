@@ -49,15 +49,8 @@ const HEADERS_NOT_IMPLEMENTED: [&str; 11] = [
     "x-minio-source-replication-*",
 ];
 /// Not implemented, with a value or without.
-const LATER_SUBRESOURCES: [&str; 7] = [
-    "abac",
-    "annotation",
-    "annotations",
-    "lambdaArn",
-    "metadataConfiguration",
-    "renameObject",
-    "replication-metrics",
-];
+const LATER_SUBRESOURCES: [&str; 6] =
+    ["abac", "annotation", "annotations", "lambdaArn", "metadataConfiguration", "renameObject"];
 
 /// A bare parameter that nobody knows is a subresource of later days: passed over, a request for it would
 /// get the bucket or object itself, and one to change it would change or remove that. Only pages that read an

@@ -24,7 +24,7 @@ use crate::object::{Algorithm, Hasher, Store};
 use crate::outgoing::{self, Errand, Unanswered};
 use crate::s3::{
     Counts, Credentials, Domains, Health, HealthAnswer, Metrics, Node, Origins, Patience,
-    PublicUrl, Server, Settings, Spool,
+    PublicUrl, Server, Settings, Spool, Throttle,
 };
 use crate::settings::{Adjustable, Basis};
 use crate::sign_in::ldap::testing::TestDirectory;
@@ -114,6 +114,7 @@ impl World {
             host_id: "host".to_owned(),
             patience: Patience::default(),
             spool: Spool::default(),
+            throttle: Throttle::new(1),
             domains: Domains::parse("s3.test").expect("a domain"),
             origins: Origins::parse("https://*.example"),
         };

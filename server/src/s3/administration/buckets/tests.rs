@@ -114,3 +114,15 @@ fn only_who_may_moves_them() {
         assert_eq!(answer(&world, ALICE, call, b"").status, 403);
     }
 }
+
+#[test]
+fn what_minio_writes_of_a_private_bucket_is_taken_without_complaint() {
+    let texts = [
+        ("plain/notification.xml", "<NotificationConfiguration></NotificationConfiguration>"),
+        ("plain/bucket-targets.json", "<BucketTargets></BucketTargets>"),
+        ("plain/policy.json", r#"{"Version":"2012-10-17","Statement":[]}"#),
+    ];
+    let packed = archive::write(texts.map(|(path, text)| (path.to_owned(), text.into())));
+    let told = import(&world(), "", &packed).to_string();
+    assert!(told.contains("plain") && !told.contains("error"), "{told}");
+}

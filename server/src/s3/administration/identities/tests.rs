@@ -438,7 +438,7 @@ fn everybody_is_told_what_it_may_do() {
     );
     attach(&world, ROOT, ("user", "ann"), "some").is_done();
     let (name, told, buckets) = account(ANN);
-    assert_eq!((name, &told["Server"]), ("ann".into(), &json!({})));
+    assert_eq!((name, &told["Server"]), ("ann".into(), &json!({"Type": 2})));
     assert_eq!(told["Policy"]["Statement"][0]["Action"], json!(["s3:ListBucket"]));
     assert_eq!(buckets, [("bucket".into(), json!({"read": true, "write": false}))]);
     assert_eq!(account(ALICE).1["Policy"]["Statement"], json!([]));

@@ -332,6 +332,18 @@ fn guests_have_access_keys_of_their_own() {
     assert_eq!(made.status, 200, "{}", made.text());
     assert_eq!(world.ask_as(key, "GET", "/bucket/key", &[], b"").status, 200);
     assert_eq!(world.ask_as(key, "PUT", "/bucket/new", &[], b"").status, 403);
+    let list = |signer, whose| {
+        let path = format!("idp/openid/list-access-keys-bulk?configName=dex&listType=all{whose}");
+        ask(&world, signer, "GET", &path)
+    };
+    for (signer, whose) in [(ROOT, "&all=true"), (ROOT, "&users=1234"), (key, "")] {
+        let told = list(signer, whose).document;
+        assert_eq!(told[0]["users"][0]["serviceAccounts"][0]["accessKey"], key.0, "{told}");
+    }
+    assert_eq!(list(ROOT, "&users=5678").document[0]["users"], json!([]));
+    for whose in ["&all=true", "&users=5678"] {
+        list(key, whose).is(403, "AccessDenied");
+    }
     for target in [ROOT.0, ALICE.0, "somebody"] {
         let others =
             json!({"accessKey": "another", "secretKey": "another-secret", "targetUser": target});

@@ -79,3 +79,23 @@ fn tags_go_with_an_upload_unless_they_are_denied() {
     assert_eq!(world.ask("PUT", "/bucket?policy", &[], policy).status, 204);
     assert_eq!(tries(ANN), [403; 3]);
 }
+
+#[test]
+fn a_principal_is_passed_over_where_it_names_nobody_in_particular() {
+    let world = world();
+    let put = |principal: Value| {
+        let statement =
+            json!({"Effect": "Allow", "Principal": principal, "Action": "s3:*", "Resource": "*"});
+        let policy = json!({"Version": "2012-10-17", "Statement": statement});
+        put_plain(&world, ROOT, "add-canned-policy?name=all", &policy)
+    };
+    for anybody in [json!("*"), json!(""), json!({"AWS": ["*"]})] {
+        put(anybody).is_done();
+        let told = ask(&world, ROOT, "GET", "info-canned-policy?name=all").document;
+        assert_eq!(
+            told["Statement"],
+            json!([{"Effect": "Allow", "Action": ["s3:*"], "Resource": ["*"]}])
+        );
+    }
+    put(json!({"AWS": ["ann"]})).is(400, "XMinioMalformedIAMPolicy");
+}

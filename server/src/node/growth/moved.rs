@@ -1,0 +1,66 @@
+//! What a set has given away since the last pool was added. It is kept in the store, so that every node can tell
+//! administrators, also after a restart. No step of a move depends on it.
+
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::SetIndex;
+use basalt_net::mailbox::Mailbox;
+use serde::{Deserialize, Serialize};
+
+use crate::object::{Result, Store};
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Moved {
+    /// Of the deployment. With more of them, counting begins anew.
+    pub sets: usize,
+    pub began_ms: u64,
+    /// Of moves that have ended.
+    pub keys: u64,
+    /// Each walk counts them anew.
+    pub keys_of_open_move: u64,
+    /// Of payload that the set has given up.
+    pub bytes: u64,
+    /// What the walk that is under way will still take, about.
+    pub left_ms: u64,
+    /// The number of the assignment under which nothing was left to do, at `ended_ms`.
+    pub at_rest: Option<u32>,
+    pub ended_ms: u64,
+}
+
+impl Moved {
+    pub(crate) async fn read<M: Mailbox, R: Runtime>(
+        store: &Store<M, R>,
+        set: SetIndex,
+    ) -> Result<Self> {
+        let (sets, began_ms) = (store.sets().count(), store.runtime().wall().0);
+        let kept = decode(store.value(&name(set)).await?.as_deref());
+        Ok(kept.filter(|kept| kept.sets == sets).unwrap_or(Self {
+            sets,
+            began_ms,
+            ..Self::default()
+        }))
+    }
+
+    /// Leaves what a node has written that came further: that one may never write again.
+    pub(super) async fn write<M: Mailbox, R: Runtime>(
+        self,
+        store: &Store<M, R>,
+        set: SetIndex,
+    ) -> Result<()> {
+        let before = store.value_to_change(&name(set)).await?;
+        let stays =
+            |kept: Self| kept == self || (kept.sets, kept.at_rest) > (self.sets, self.at_rest);
+        if decode(before.bytes.as_deref()).is_some_and(stays) {
+            return Ok(());
+        }
+        store.change_value(before, Some(serde_json::to_vec(&self).expect("numbers").into())).await
+    }
+}
+
+fn name(set: SetIndex) -> String {
+    format!("moved/{}", set.0)
+}
+
+fn decode(value: Option<&[u8]>) -> Option<Moved> {
+    serde_json::from_slice(value?).ok()
+}

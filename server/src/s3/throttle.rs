@@ -1,0 +1,103 @@
+//! Holds a node to its share of `api requests_max`. A request beyond that is refused at once, as by MinIO.
+//!
+//! Cores share one counter, which none touches while there is no limit. A request counts from when its signature was
+//! verified, if it has one in its head, until its answer was handed over.
+
+use std::num::NonZero;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use http::HeaderName;
+
+use super::error::{Code, Failure};
+
+const LIMIT: HeaderName = HeaderName::from_static("x-ratelimit-limit");
+const REMAINING: HeaderName = HeaderName::from_static("x-ratelimit-remaining");
+
+/// That of one node. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Throttle {
+    nodes: usize,
+    serving: Arc<AtomicUsize>,
+}
+
+/// A request counts for as long as it has this.
+pub(super) struct Ticket(Arc<AtomicUsize>);
+
+impl Throttle {
+    /// Of one of so many nodes.
+    pub fn new(nodes: usize) -> Self {
+        Self { nodes, serving: Arc::default() }
+    }
+
+    /// `requests_max` is of all nodes together.
+    pub(super) fn ticket(&self, requests_max: NonZero<usize>) -> Result<Ticket, Failure> {
+        let share = (requests_max.get() / self.nodes).max(1);
+        let one_more = |serving| (serving < share).then_some(serving + 1);
+        if self.serving.fetch_update(Relaxed, Relaxed, one_more).is_ok() {
+            return Ok(Ticket(Arc::clone(&self.serving)));
+        }
+        let reason = format!("This node is at its share of api requests_max, which is {share}.");
+        let mut failure =
+            Failure::told(Code::TooManyRequests, "Please reduce your request rate", reason);
+        failure.headers.extend([(LIMIT, share.into()), (REMAINING, 0.into())]);
+        Err(failure)
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::s3::testing::TestRequest;
+    use crate::s3::testing::world::{refused, world};
+
+    #[test]
+    fn cores_have_the_share_of_their_node_together() {
+        for (requests_max, share) in [(13, 3), (1, 1)] {
+            let cores = vec![Throttle::new(4); 2];
+            let ticket = |core: &Throttle| core.ticket(NonZero::new(requests_max)?).ok();
+            let held: Vec<Ticket> = cores.iter().cycle().take(20).filter_map(ticket).collect();
+            assert_eq!(held.len(), share);
+        }
+    }
+
+    #[test]
+    fn requests_beyond_the_limit_are_refused() {
+        let world = world();
+        world.adjust(&[("MINIO_API_REQUESTS_MAX", "1")]);
+        let wire = TestRequest::new("PUT", "/bucket/key", "UNSIGNED-PAYLOAD").sign().wire(b"ab");
+        let unfinished = || {
+            let pipe = world.connect();
+            pipe.send(&wire[..wire.len() - 1]);
+            world.simulation.run_for(Duration::from_secs(1));
+            pipe
+        };
+        let list = || world.ask("GET", "/bucket", &[], b"");
+
+        let upload = unfinished();
+        refused(&list(), 429, "TooManyRequests");
+        assert_eq!(list().header("x-ratelimit-limit"), "1");
+        assert_eq!(world.ask("GET", "/minio/admin/v3/info", &[], b"").status, 200);
+        assert_eq!(world.ask_unsigned("GET", "/minio/health/live", &[], b"").status, 200);
+        upload.send(b"b");
+        assert_eq!(world.answer(&upload, false).status, 200);
+        assert_eq!(list().status, 200, "an idle connection does not count");
+
+        unfinished().close();
+        world.simulation.run_for(Duration::from_secs(1));
+        assert_eq!(list().status, 200, "nor does a request that was given up");
+
+        let _upload = unfinished();
+        world.adjust(&[("MINIO_API_REQUESTS_MAX", "0")]);
+        assert_eq!(list().status, 200);
+    }
+}
