@@ -26,14 +26,12 @@ use basalt_net::mailbox::Mailbox;
 use futures_util::future::{Either, select};
 
 use super::formation::{Found, Identity};
-use super::silence::{NAP, Silences};
+use super::silence::{LOOK_INTERVAL, NAP, Silences};
 use crate::object::Store;
 use crate::object::repair::membership::{is_taken_for_voting, map_key};
 pub(crate) use meter::Measured;
 use meter::{Kind, Meter};
 
-/// Between two looks at a drive's place.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Naps for which what a drive has in memory is kept after it fell silent: a minute.
 const NAPS_KEPT: u32 = 240;
 
@@ -323,7 +321,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             let slept = self.runtime.now();
             let nap = std::pin::pin!(self.runtime.sleep(NAP));
             if let Either::Left((probed, _)) = select(probe.as_mut(), nap).await {
-                let silent = silences.ended(self.seat());
+                let silent = silences.ended(self.seat(), self.runtime.now());
                 if let Some(silent) = silent.filter(|_| probed.is_ok()) {
                     tracing::warn!(
                         drive = self.bay.name(),
@@ -334,7 +332,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 }
                 return probed.map_err(|error| error.to_string());
             }
-            if silences.goes_on(self.seat(), self.runtime.now().since(slept)) {
+            if silences.goes_on(self.seat(), slept, self.runtime.now()) {
                 break;
             }
         }

@@ -109,10 +109,13 @@ async fn stays<M: Mailbox, R: Runtime>(
     set: SetIndex,
     (orphan, drives): &(Orphan, Vec<DriveIndex>),
 ) -> Result<bool, Error> {
+    if store.is_needed(set, orphan).await? {
+        return Ok(true);
+    }
+    // Only now: that read has brought the map, which another core may have changed.
     let members = store.map(set).drives;
     let all_vote = drives.iter().all(|drive| members[usize::from(drive.0)].voting);
-    Ok(store.is_needed(set, orphan).await?
-        || (!all_vote && store.may_be_of_lost(set, orphan).await?))
+    Ok(!all_vote && store.may_be_of_lost(set, orphan).await?)
 }
 
 async fn sweep<M: Mailbox, R: Runtime>(

@@ -13,9 +13,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{DriveIndex, SetIndex};
 
+/// Between two looks at a drive's place.
+pub const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two looks whether an answer has come.
 pub const NAP: Duration = Duration::from_millis(250);
 /// A drive is dead after so long a silence, if it is `FACTOR` times as long as half of the others needed.
@@ -46,29 +48,33 @@ struct Silence {
     present: Duration,
     /// What its last answer took.
     last: Duration,
+    /// When that came.
+    heard: Moment,
 }
 
 impl Silence {
-    fn longest(&self) -> Duration {
-        self.present.max(self.last)
+    /// A drive whose core stands still is no proof that drives answer.
+    fn longest(&self, now: Moment) -> Duration {
+        self.present.max(self.last).max(now.since(self.heard).saturating_sub(LOOK_INTERVAL))
     }
 }
 
 impl Silences {
-    /// The drive has not answered within another nap, which took so long. Says whether it is dead.
-    pub fn goes_on(&self, seat: Seat, napped: Duration) -> bool {
+    /// The drive has not answered within another nap, from `slept` on. Says whether it is dead.
+    pub fn goes_on(&self, seat: Seat, slept: Moment, now: Moment) -> bool {
         let mut drives = self.drives();
         let silence = drives.entry(seat).or_default();
-        silence.present += napped.min(NAP);
+        silence.present += now.since(slept).min(NAP);
         let present = silence.present;
-        present >= patience(&drives, seat)
+        present >= patience(&drives, seat, now)
     }
 
     /// The drive has answered. Says for how long it was silent, if that was so long that it might have been
     /// taken for dead.
-    pub fn ended(&self, seat: Seat) -> Option<Duration> {
+    pub fn ended(&self, seat: Seat, now: Moment) -> Option<Duration> {
         let mut drives = self.drives();
         let silence = drives.entry(seat).or_default();
+        silence.heard = now;
         silence.last = std::mem::take(&mut silence.present);
         (silence.last >= PATIENCE).then_some(silence.last)
     }
@@ -84,11 +90,11 @@ impl Silences {
 }
 
 /// How long the drive at `seat` may be silent.
-fn patience(drives: &Drives, seat: Seat) -> Duration {
+fn patience(drives: &Drives, seat: Seat, now: Moment) -> Duration {
     let others = drives.iter().filter(|(other, _)| **other != seat);
     let is_alone = others.clone().all(|((set, _), _)| *set != seat.0);
     let others = others.filter(|((set, _), _)| is_alone || *set == seat.0);
-    let mut others: Vec<Duration> = others.map(|(_, silence)| silence.longest()).collect();
+    let mut others: Vec<Duration> = others.map(|(_, silence)| silence.longest(now)).collect();
     others.sort_unstable();
     match others.len().checked_sub(1) {
         Some(last) => (others[last / 2] * FACTOR).clamp(PATIENCE, PATIENCE_MAX),
@@ -104,17 +110,23 @@ mod tests {
         (SetIndex(0), DriveIndex(position))
     }
 
+    fn after(time: Duration) -> Moment {
+        Moment::default().plus(time)
+    }
+
     /// Drives that have all answered at once.
     fn well(drives: u8) -> Silences {
         let silences = Silences::default();
-        (0..drives).for_each(|drive| assert_eq!(silences.ended(seat(drive)), None));
+        (0..drives).for_each(|drive| assert_eq!(silences.ended(seat(drive), after(NAP)), None));
         silences
     }
 
     /// For how long these drives are silent, nap by nap, until the first of them is dead.
     fn until_dead(silences: &Silences, silent: &[u8]) -> Duration {
         for naps in 1.. {
-            let dead = silent.iter().filter(|drive| silences.goes_on(seat(**drive), NAP));
+            let dead = silent
+                .iter()
+                .filter(|drive| silences.goes_on(seat(**drive), Moment::default(), after(NAP)));
             if dead.count() > 0 {
                 return NAP * naps;
             }
@@ -141,7 +153,9 @@ mod tests {
     fn other_sets_count_only_for_a_drive_that_has_none_of_its_own_beside_it() {
         for (silent, patience) in [(&[0][..], PATIENCE), (&[0, 1, 2], PATIENCE_MAX)] {
             let silences = well(silent.len() as u8);
-            (0..8).for_each(|at| assert_eq!(silences.ended((SetIndex(1), DriveIndex(at))), None));
+            (0..8).for_each(|at| {
+                assert_eq!(silences.ended((SetIndex(1), DriveIndex(at)), after(NAP)), None)
+            });
             assert_eq!(until_dead(&silences, silent), patience);
         }
     }
@@ -150,27 +164,46 @@ mod tests {
     fn who_answers_first_after_a_common_silence_condemns_nobody() {
         let silences = well(4);
         for _ in 0..40 {
-            (0..4).for_each(|drive| assert!(!silences.goes_on(seat(drive), NAP)));
+            (0..4).for_each(|drive| {
+                assert!(!silences.goes_on(seat(drive), Moment::default(), after(NAP)))
+            });
         }
         for drive in 0..3 {
-            assert_eq!(silences.ended(seat(drive)), Some(40 * NAP));
+            assert_eq!(silences.ended(seat(drive), after(NAP)), Some(40 * NAP));
         }
-        assert!(!silences.goes_on(seat(3), NAP));
+        assert!(!silences.goes_on(seat(3), Moment::default(), after(NAP)));
         // They are well again, and it is not.
         for drive in 0..3 {
-            assert_eq!(silences.ended(seat(drive)), None);
+            assert_eq!(silences.ended(seat(drive), after(NAP)), None);
         }
-        assert!(silences.goes_on(seat(3), NAP));
+        assert!(silences.goes_on(seat(3), Moment::default(), after(NAP)));
     }
 
     #[test]
     fn a_core_that_stood_still_has_not_listened() {
         let silences = well(4);
         let still = Duration::from_secs(20);
-        for _ in 1..PATIENCE.as_millis() / NAP.as_millis() {
-            assert!(!silences.goes_on(seat(2), still), "an answer may have come meanwhile");
+        for drive in [0, 1, 3] {
+            silences.ended(seat(drive), after(still));
         }
-        assert!(silences.goes_on(seat(2), still), "it did not come in any of these turns");
+        for _ in 1..PATIENCE.as_millis() / NAP.as_millis() {
+            assert!(
+                !silences.goes_on(seat(2), Moment::default(), after(still)),
+                "an answer may have come meanwhile"
+            );
+        }
+        assert!(
+            silences.goes_on(seat(2), Moment::default(), after(still)),
+            "it did not come in any of these turns"
+        );
+    }
+
+    #[test]
+    fn drives_whose_cores_stand_still_condemn_nobody() {
+        let silences = well(3);
+        let is_dead =
+            |naps: &u32| silences.goes_on(seat(0), after(NAP * (naps - 1)), after(NAP * *naps));
+        assert_eq!((1..1000).find(is_dead).map(|naps| NAP * naps), Some(PATIENCE_MAX));
     }
 
     #[test]

@@ -199,17 +199,16 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         &self,
         store: &Store<M, R>,
     ) -> Result<(), crate::object::Error> {
-        // Should the drive be exchanged meanwhile, this compare says nothing of its successor.
-        let drive = store.map(self.set).drives[usize::from(self.position.0)].drive;
+        let map = store.map(self.set);
         // What was decided before the newcomer's map was durable on W drives is what it may lack.
-        store.install(self.set, &store.map(self.set)).await?;
+        store.install(self.set, &map).await?;
         let (name, set) = (self.bay.name(), self.set.0);
         let compared = store.compare(self.set, self.position).await?;
         if compared.lacking > 0 {
             tracing::info!(drive = name, set, lacking = compared.lacking, "compare is repeated");
             return Ok(());
         }
-        store.admit(self.set, self.position, drive).await?;
+        store.admit(self.set, self.position, &map.drives).await?;
         tracing::info!(
             drive = self.bay.name(),
             set,

@@ -85,20 +85,31 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         drive: DriveId,
     ) -> Result<SetMap> {
         self.set_candidate(set, position, true);
-        let joined = self.change_member(set, position, Member { drive, voting: false }).await;
+        let join = |map: &mut SetMap| {
+            map.drives[usize::from(position.0)] = Member { drive, voting: false };
+            Ok(())
+        };
+        let joined = self.change_map(set, join).await;
         self.set_candidate(set, position, false);
         joined
     }
 
-    /// Decides a map in which `drive` votes, if it is still the one at `position`. To be called after a full
-    /// compare that found nothing lacking.
+    /// Decides a map in which the drive at `position` votes. To be called after a full compare that found nothing
+    /// lacking, and began with the members `compared`.
     pub async fn admit(
         &self,
         set: SetIndex,
         position: DriveIndex,
-        drive: DriveId,
+        compared: &[Member],
     ) -> Result<SetMap> {
-        let map = self.change_member(set, position, Member { drive, voting: true }).await?;
+        let admit = |map: &mut SetMap| {
+            if !have_stayed(compared, &map.drives) {
+                return Err(Error::Conflict);
+            }
+            map.drives[usize::from(position.0)].voting = true;
+            Ok(())
+        };
+        let map = self.change_map(set, admit).await?;
         self.install(set, &map).await?;
         Ok(map)
     }
@@ -164,23 +175,6 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.install(set, &map).await.map(drop)
     }
 
-    async fn change_member(
-        &self,
-        set: SetIndex,
-        position: DriveIndex,
-        member: Member,
-    ) -> Result<SetMap> {
-        let change = |map: &mut SetMap| {
-            let present = &mut map.drives[usize::from(position.0)];
-            if member.voting && present.drive != member.drive {
-                return Err(Error::Conflict);
-            }
-            *present = member;
-            Ok(())
-        };
-        self.change_map(set, change).await
-    }
-
     pub(in crate::object) async fn change_map(
         &self,
         set: SetIndex,
@@ -201,6 +195,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.write_key(set, write).await?;
         Ok(map)
     }
+}
+
+/// Whether no drive was exchanged or has lost its vote. Scans carry no epoch: a compare may have taken the word of a blank
+/// drive, which joined on another core or node, for that of the one before it.
+fn have_stayed(before: &[Member], now: &[Member]) -> bool {
+    before.iter().zip(now).all(|(was, is)| was.drive == is.drive && (is.voting || !was.voting))
 }
 
 /// The id of who proposes a map. Its lowest bits tell which drives it does not take for voting ones.
@@ -246,4 +246,30 @@ fn decode_map(mut bytes: Bytes) -> Option<SetMap> {
     }
     let generation = if bytes.is_empty() { 0 } else { bytes.try_get_u32_le().ok()? };
     Some(SetMap { epoch, generation, drives })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::testing::TestStore;
+
+    #[test]
+    fn a_compare_admits_nobody_if_a_drive_has_lost_its_vote_meanwhile() {
+        let world = TestStore::new(6, 1_700_000_000_000);
+        let (store, set) = (world.store.for_records(), SetIndex(0));
+        world.simulation.block_on(&world.runtime, async move {
+            let join = async |at: u8| {
+                let drive = store.map(set).drives[usize::from(at)].drive;
+                let map = store.join(set, DriveIndex(at), drive).await.unwrap();
+                store.install(set, &map).await.unwrap();
+                map.drives
+            };
+            let (one_blank, two_blank) = (join(0).await, join(1).await);
+            assert_eq!(store.admit(set, DriveIndex(0), &one_blank).await, Err(Error::Conflict));
+            for at in [0, 1] {
+                store.admit(set, DriveIndex(at), &two_blank).await.expect("others may gain a vote");
+            }
+            assert_eq!(store.voting_drives(set), DriveSet::all(6));
+        });
+    }
 }
