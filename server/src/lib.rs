@@ -10,7 +10,6 @@ pub mod cli;
 pub mod cluster;
 pub mod config;
 pub mod console;
-mod cores;
 pub mod credentials;
 pub mod doubt;
 mod encoding;

@@ -4,19 +4,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use basalt_engine::Error;
-use basalt_engine::runtime::StartError;
+use basalt_engine::runtime::{Options, StartError};
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::handshake::Versions;
 use sha2::{Digest, Sha256};
 
 use crate::cluster::{Cluster, peer_key, topology_hash};
 use crate::config::{ServerConfig, Settings};
-use crate::cores;
 use crate::node::drives::{self, Drive};
 use crate::node::formation::{Occasion, Refusal as FormationRefusal};
 use crate::node::{self, Ended, NodeConfig, Seat, StartFailure};
 use crate::refusal::Refusal;
 use crate::settings::Basis;
+use crate::settings::adjustable::understood;
 use crate::topology::this_node::{self, Listening};
 use crate::topology::{Place, Topology};
 use crate::{banner, credentials, doubt, memory, s3};
@@ -96,7 +96,10 @@ pub fn seats(topology: &Topology, this: NodeIndex, drives: Vec<Drive>) -> Vec<Ve
 
 /// Serves until it is told to stop.
 pub fn serve(config: ServerConfig) -> Result<Ended, Refusal> {
-    let cores = cores::wanted(&config.environment)?;
+    // Cores share the processors, if these are fewer.
+    let number = |text: &str| text.parse().ok().filter(|cores: &u16| *cores > 0);
+    let cores = understood(&config.environment, "CORES", number)
+        .unwrap_or_else(|| Options::for_this_machine(0).cores);
     let here = config.sets.iter().flatten().filter(|seat| matches!(seat, Seat::Here(_)));
     let memory = memory::Budget::of(memory::given(&config.environment)?, cores, here.count())?;
     if memory.cores < cores {

@@ -213,7 +213,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 packing.extend(sound.map(|shard| (*payload, from.clone(), shard)));
             }
         }
-        for (payload, from, to) in self.write_packs(packing, State::checkpoint_reserve).await? {
+        for (payload, from, to) in self.write_packs(packing, State::room_to_grow).await? {
             copied.push(Copied { payload, from, to });
         }
         self.flush().await
@@ -247,7 +247,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let data_blocks = from.length.0 - runs_in(&from);
         let to = self
             .room(|state, durable| {
-                let reserve = state.checkpoint_reserve();
+                let reserve = state.room_to_grow();
                 state.segments.allocate_runs(data_blocks, reserve, durable)
             })
             .await?;

@@ -195,13 +195,14 @@ impl State {
         self.index_is_short_of(self.room_to_merge())
     }
 
-    /// Blocks kept free for checkpoints and merges: what repair and compaction must leave. A long index may grow by
+    /// Blocks kept free for checkpoints and merges: what repair must leave. A long index may grow by
     /// half, so that nobody has to wait for its merge.
     pub(crate) fn checkpoint_reserve(&self) -> BlockCount {
         self.room_to_merge().max(self.room_to_grow())
     }
 
-    fn room_to_grow(&self) -> BlockCount {
+    /// What compaction must leave. It gives back more than it takes, and is the way out for a drive that lacks the rest.
+    pub(super) fn room_to_grow(&self) -> BlockCount {
         let index = self.index.tree.runs().blocks();
         BlockCount(self.merge_reserve().0 + index.0 / 2 + self.segments.segment_length().0)
     }

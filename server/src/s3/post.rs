@@ -85,6 +85,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let named = (bucket.as_str(), key.as_bytes());
         let authorized = self.authorize_form(authenticated, &headers, &tags, named, arrival);
         let authorized = authorized.await?;
+        self.throttle(flight)?;
         self.check_acl(bucket, &headers).await?;
         file.begin(watch).await?;
         if let Some(policy) = &policy {

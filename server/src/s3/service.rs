@@ -73,6 +73,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         // Who uploads from a pipe may have nothing to send for long, and is not kept waiting for a refusal.
         let is_urgent = outcome.is_err() && body.is_open() && !is_administration;
         if !body.ended && !expects_continue && !is_urgent {
+            flight.gives_up_ticket();
             body.drain(watch).await;
         }
         let mut answer = outcome.unwrap_or_else(|mut failure| {
@@ -212,7 +213,6 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         if auth::is_form(&head) {
             body.flight.asks(FORM, target.bucket.as_deref());
-            self.throttle(body.flight)?;
             return self.post_object(target, &headers, arrival, body, watch).await;
         }
         let claimant = self.claimant(&head).await?;
@@ -242,7 +242,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         auth::hide_absence(&asker, &needs, outcome)
     }
 
-    fn throttle(&self, flight: &Flight) -> Result<(), Failure> {
+    pub(super) fn throttle(&self, flight: &Flight) -> Result<(), Failure> {
         if let Some(requests_max) = self.inner.requests_max.get() {
             flight.holds(self.inner.throttle.ticket(requests_max)?);
         }

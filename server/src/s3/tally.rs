@@ -285,6 +285,11 @@ impl Flight {
         self.ticket.set(Some(ticket));
     }
 
+    /// Nothing is done for it any more, however long its client takes to send the rest.
+    pub(super) fn gives_up_ticket(&self) {
+        self.ticket.set(None);
+    }
+
     /// It is refused, or failed.
     pub(super) fn fails(&self, code: Code) {
         if self.asked.borrow().is_none() {

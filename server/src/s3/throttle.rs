@@ -96,6 +96,14 @@ mod tests {
         world.simulation.run_for(Duration::from_secs(1));
         assert_eq!(list().status, 200, "nor does a request that was given up");
 
+        for head in ["PUT /bucket/key", "POST /bucket"] {
+            let (stranger, kind) = (world.connect(), "multipart/form-data; boundary=b");
+            let fields = format!("host: h\r\ncontent-type: {kind}\r\ncontent-length: 99\r\n");
+            stranger.send(format!("{head} HTTP/1.1\r\n{fields}\r\n").as_bytes());
+            world.simulation.run_for(Duration::from_secs(1));
+            assert_eq!(list().status, 200, "nor a stranger who stalls in a {head}");
+        }
+
         let _upload = unfinished();
         world.adjust(&[("MINIO_API_REQUESTS_MAX", "0")]);
         assert_eq!(list().status, 200);
