@@ -269,7 +269,7 @@ mod tests {
             for at in [0, 1] {
                 store.admit(set, DriveIndex(at), &two_blank).await.expect("others may gain a vote");
             }
-            assert_eq!(store.voting_drives(set), DriveSet::all(6));
+            assert_eq!(store.voting_drives(set), DriveSet::all(4));
         });
     }
 }
