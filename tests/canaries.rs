@@ -25,7 +25,7 @@ const SEEDS: u64 = 10_000;
 /// Where some were found last, after many seeds: they are looked for there first.
 const FOUND_LAST: [(&str, u64); 2] = [
     ("a bucket that is opened again only once", 971),
-    ("a blank drive that counts in R and F", 218),
+    ("a blank drive that counts in R and F", 105),
 ];
 
 type Adjust = fn(&mut Options);

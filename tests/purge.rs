@@ -316,8 +316,8 @@ fn keys_that_have_moved_leave_nothing_on_either_set() {
             delete(story, &size.to_string(), None).await;
         }
         story.pass(100 * SECOND).await;
-        // Maps, the bucket and the assignment.
-        assert_eq!(counts(story).await, [[(3, 0, 0); 4], [(1, 0, 0); 4]].concat());
+        // Maps, the bucket, the assignment, and of each set how much has moved.
+        assert_eq!(counts(story).await, [[(5, 0, 0); 4], [(1, 0, 0); 4]].concat());
     });
 }
 

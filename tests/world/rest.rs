@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
-use basalt_server::object::{Condition, Deletion, Put, StorageClass};
+use basalt_server::object::{Condition, Deletion, Error, Put, StorageClass};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
@@ -60,11 +60,23 @@ pub(super) async fn write_to_every_bucket(
             };
             let write =
                 || async { store.put(put.clone(), &mut story::Whole::new(Bytes::new())).await };
+            let generations = || store.sets().map(|set| store.generation(set)).sum::<u32>();
+            let before = generations();
             let mut written = write().await;
+            if matches!(written, Err(Error::Unknown { .. })) && generations() != before {
+                // A turn has overtaken it.
+                written = write().await;
+            }
             if written.is_err() && may_be_apart {
                 // Where clocks are apart, whoever meets a closing first looks on for a while.
                 store.runtime().clone().sleep(CLOSERS_ARE_GONE).await;
                 written = write().await;
+            }
+            let may_go = bucket.name != super::clients::BUCKETS[0];
+            if may_go && matches!(written, Err(Error::NoSuchBucket)) {
+                // It was closing, and somebody has finished that.
+                assert_eq!(store.bucket(&bucket.name).await.err(), Some(Error::NoSuchBucket));
+                continue;
             }
             let written =
                 written.unwrap_or_else(|error| panic!("{} takes no writes: {error}", bucket.name));
