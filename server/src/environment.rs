@@ -63,6 +63,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("HEAL_BITROTSCAN", "the same where SCRUB_PASS is not set: on, off, or months, as 12m"),
     ("AUDIT_WEBHOOK_…", "where an account of each request is sent, see docs/operations.md"),
     ("LOGGER_WEBHOOK_…", "where warnings and errors of the log are sent, likewise"),
+    ("NOTIFY_WEBHOOK_…", "where events of buckets are sent, see docs/events.md"),
     ("PROMETHEUS_AUTH_TYPE", "public lets anybody read metrics"),
     ("CONFIG_ENV_FILE", "a file of NAME=VALUE lines that override the environment"),
     ("LOG", "what to log: error, warn, info, debug, trace, or a filter by module"),

@@ -14,6 +14,7 @@ pub mod credentials;
 pub mod doubt;
 mod encoding;
 pub mod environment;
+pub mod events;
 #[cfg(test)]
 mod fuzz;
 pub mod identity;

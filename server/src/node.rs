@@ -361,7 +361,10 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
                 ..server.counts()
             })),
             Question::Traces { wanted, after, until } => {
-                Known::Traces(server.onlookers().tell(&wanted, after, until))
+                Known::Lines(server.onlookers().tell(&wanted, after, until))
+            }
+            Question::Events { awaited, after, until } => {
+                Known::Lines(server.listeners().tell(awaited, after, until))
             }
             Question::Pulse => Known::Done,
             Question::Background { wants_survey } => {
@@ -399,7 +402,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     if let Some(door) = &door {
         door.drain().await;
     }
-    last.settle_audits().await;
+    last.settle_webhooks().await;
     stopping.await_others().await;
     join_all(hosts.values().map(|host| host.close())).await;
 }

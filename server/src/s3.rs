@@ -6,6 +6,7 @@
 //! `tagging`, `tarball`, `deletion`, `bucket_policy`, `configuration`, `post` (forms) and `unset`. `body` is the
 //! only way to a request's bytes; it decodes and verifies. `monitoring` answers health and metrics,
 //! `administration` lets root ask what `crate::admin` tells, `tally` counts, `traced` notes what operators look at.
+//! `events` tells others what requests did.
 //! `console` is a client of all that, on a port of its own. `error` is the only place where errors become S3 codes.
 //!
 //! Nothing here is `Send`: a [`Server`] is one core's.
@@ -30,6 +31,7 @@ mod date;
 mod deletion;
 mod encoded_word;
 mod error;
+mod events;
 mod extras;
 mod form;
 mod frost;
@@ -69,17 +71,19 @@ mod watch;
 mod xml;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join};
 
 use crate::admin;
 use crate::admin::onlooking::Look;
 use crate::console::Site;
+use crate::events::Listeners;
 use crate::identity::{Identities, WrappingKeys};
 use crate::object::Store;
 use crate::outgoing::{Dialer, Runner};
@@ -184,10 +188,13 @@ struct Inner<M: Mailbox, R: Runtime> {
     metrics: Metrics,
     admin: Box<dyn Fn(admin::Question) -> admin::Answer>,
     look: Look,
-    errands: Runner,
     tally: Rc<tally::Tally>,
     onlookers: Rc<Onlookers>,
     audits: Rc<Webhooks<R>>,
+    reports: Rc<Webhooks<R>>,
+    events: events::Events<R>,
+    /// Scheme and host of all their targets, by name.
+    endpoints: RefCell<BTreeMap<String, String>>,
     frost: frost::Frost,
     census: admin::census::Census,
     unpacking: tarball::Unpacking,
@@ -214,7 +221,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Identities::new(store.clone(), &root, declared, wrapping, Arc::clone(&basis));
         let verifier = openid::Verifier::new(runtime.clone(), Rc::clone(&node.errands));
         let onlookers = Rc::new(Onlookers::new(node.part.node.clone()));
-        let audits = Webhooks::new(runtime.clone(), Rc::clone(&node.errands), node.part);
+        let webhooks = |part| Webhooks::new(runtime.clone(), Rc::clone(&node.errands), part);
+        let audits = webhooks(node.part.clone());
+        let reports = webhooks(Part { core: 0, cores: 1, ..node.part.clone() });
+        let events = events::Events::new(webhooks(node.part.clone()), node.part.node);
         let inner = Inner {
             settings: settings::Settings::new(store.clone(), identities.clone(), basis),
             identities,
@@ -241,7 +251,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             tally: Rc::default(),
             onlookers,
             audits: Rc::new(audits),
-            errands: node.errands,
+            reports: Rc::new(reports),
+            events,
+            endpoints: RefCell::default(),
             frost: frost::Frost::default(),
             census: admin::census::Census::default(),
             unpacking: tarball::Unpacking::default(),
@@ -257,8 +269,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self.inner.settings
     }
 
-    pub fn errands(&self) -> &Runner {
-        &self.inner.errands
+    /// For the one core that sends the log of the node.
+    pub fn reports(&self) -> Rc<Webhooks<R>> {
+        Rc::clone(&self.inner.reports)
+    }
+
+    /// Who is told of the events of this core.
+    pub fn listeners(&self) -> &Rc<Listeners> {
+        &self.inner.events.listeners
     }
 
     /// Who is told of the requests of this core.
@@ -275,14 +293,17 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub fn counts(&self) -> Counts {
         Counts {
             audits: self.inner.audits.sent(),
+            reports: self.inner.reports.sent(),
+            events: self.inner.events.targets.sent(),
+            endpoints: self.inner.endpoints.borrow().clone(),
             windows: self.store().windows(),
             ..self.inner.tally.counts()
         }
     }
 
-    /// Returns when no account of a request would be lost any more if the process ended, or after a while.
-    pub async fn settle_audits(&self) {
-        self.inner.audits.settle().await;
+    /// Returns when no audit and no event would be lost any more if the process ended, or after a while.
+    pub async fn settle_webhooks(&self) {
+        join(self.inner.audits.settle(), self.inner.events.targets.settle()).await;
     }
 
     fn store(&self) -> &Store<M, R> {
@@ -305,5 +326,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             false => None,
         };
         self.inner.onlookers.audit(audit);
+        self.inner.events.targets.aim(&adjustable.events);
+        let targets = adjustable.audits.iter().chain(&adjustable.reports).chain(&adjustable.events);
+        self.inner.endpoints.replace(targets.map(|one| (one.name.clone(), one.origin())).collect());
     }
 }

@@ -11,6 +11,8 @@ mod form;
 mod stored;
 mod text;
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +34,9 @@ const CURRENT: &str = "settings/current";
 const HISTORY: &str = "settings/history/";
 /// Between two looks at what is kept.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// The same until one has succeeded, and how long a request waits for that.
+const FIRST_LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const FIRST_LOOK_PATIENCE: Duration = Duration::from_secs(1);
 /// By then every core that can reach the drives has looked.
 const APPLIED_AFTER: Duration = Duration::from_millis(750);
 /// Changes that lose a race begin anew so many times.
@@ -83,18 +88,38 @@ pub struct Settings<M: Mailbox, R: Runtime> {
     /// They seal secrets, and go by what is set about providers.
     identities: Identities<M, R>,
     basis: Arc<Basis>,
+    are_unread: Rc<Cell<bool>>,
 }
 
 impl<M: Mailbox, R: Runtime> Clone for Settings<M, R> {
     fn clone(&self) -> Self {
         let (store, identities) = (self.store.clone(), self.identities.clone());
-        Self { store, identities, basis: Arc::clone(&self.basis) }
+        Self {
+            store,
+            identities,
+            basis: Arc::clone(&self.basis),
+            are_unread: Rc::clone(&self.are_unread),
+        }
     }
 }
 
 impl<M: Mailbox, R: Runtime> Settings<M, R> {
     pub fn new(store: Store<M, R>, identities: Identities<M, R>, basis: Arc<Basis>) -> Self {
-        Self { store, identities, basis }
+        Self { store, identities, basis, are_unread: Rc::default() }
+    }
+
+    /// Whether this core has just started, and does not go by what is stored yet.
+    pub fn are_unread(&self) -> bool {
+        self.are_unread.get()
+    }
+
+    /// Returns when it does, or after a while.
+    pub async fn await_first_look(&self) {
+        let mut waited = Duration::ZERO;
+        while self.are_unread() && waited < FIRST_LOOK_PATIENCE {
+            self.store.runtime().sleep(FIRST_LOOK_INTERVAL).await;
+            waited += FIRST_LOOK_INTERVAL;
+        }
     }
 
     /// That of this node, which wins.
@@ -274,10 +299,15 @@ pub async fn follow_forever<M: Mailbox, R: Runtime>(
     settings: Settings<M, R>,
     apply: impl Fn(Adjustable),
 ) {
-    let Settings { store, basis, .. } = &settings;
+    let Settings { store, basis, are_unread, .. } = &settings;
+    are_unread.set(true);
     let mut seen: Option<Bytes> = None;
     loop {
-        if let Ok(value) = store.value(CURRENT).await
+        let value = store.value(CURRENT).await;
+        if matches!(value, Ok(None)) {
+            are_unread.set(false);
+        }
+        if let Ok(value) = value
             && value != seen
         {
             let opened = match decode(value.clone()) {
@@ -292,9 +322,11 @@ pub async fn follow_forever<M: Mailbox, R: Runtime>(
                     Err(reason) => tracing::warn!("the stored settings have no effect: {reason}"),
                 }
                 seen = value;
+                are_unread.set(false);
             }
         }
-        store.runtime().clone().sleep(LOOK_INTERVAL).await;
+        let interval = if are_unread.get() { FIRST_LOOK_INTERVAL } else { LOOK_INTERVAL };
+        store.runtime().clone().sleep(interval).await;
     }
 }
 

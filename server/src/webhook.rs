@@ -1,5 +1,5 @@
-//! Documents that are sent to where operators want them, one after the other: audits (`audit_webhook`) and warnings and
-//! errors of the log (`logger_webhook`).
+//! Documents that are sent to where operators want them, one after the other: audits (`audit_webhook`), warnings and
+//! errors of the log (`logger_webhook`), and events (`notify_webhook`).
 //!
 //! Nobody waits for them: what finds no room is lost, and counted. A target with a directory has them there until
 //! they are delivered, also over a restart; then some may arrive twice. Every core has its own part of a target's
@@ -20,6 +20,7 @@ use bytes::Bytes;
 use crate::outgoing::Runner;
 use courier::Courier;
 pub use target::{Target, targets};
+pub use trouble::is_online;
 
 /// How long a node that stops waits for documents that would be lost with it.
 const FAREWELL: Duration = Duration::from_secs(3);
@@ -42,6 +43,10 @@ pub struct Sent {
     pub failures: u64,
     /// Those that are not delivered yet.
     pub waiting: u64,
+    /// Those that found no room.
+    pub skipped: u64,
+    /// Requests that are under way.
+    pub sending: u64,
 }
 
 impl Sent {
@@ -49,6 +54,8 @@ impl Sent {
         self.documents += other.documents;
         self.failures += other.failures;
         self.waiting += other.waiting;
+        self.skipped += other.skipped;
+        self.sending += other.sending;
     }
 }
 
@@ -87,6 +94,17 @@ impl<R: Runtime> Webhooks<R> {
     /// Leaves a document, on one line, for each target.
     pub fn send(&self, document: &Bytes) {
         self.couriers.borrow().values().for_each(|courier| courier.send(document.clone()));
+    }
+
+    pub fn have(&self, target: &str) -> bool {
+        self.couriers.borrow().contains_key(target)
+    }
+
+    /// Leaves it for one target, if that is there.
+    pub fn send_to(&self, target: &str, document: Bytes) {
+        if let Some(courier) = self.couriers.borrow().get(target) {
+            courier.send(document);
+        }
     }
 
     pub fn sent(&self) -> BTreeMap<String, Sent> {

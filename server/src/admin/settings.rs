@@ -200,7 +200,7 @@ mod tests {
         assert!(super::help("api", "nothing", false).is_err());
         let idle = &help("api", "list_quorum")["keysHelp"][0];
         assert_eq!(idle["description"], "no effect: listings always ask a quorum");
-        assert!(super::help("notify_webhook", "", false).is_err());
+        assert!(super::help("notify_kafka", "", false).is_err());
         assert_eq!(help("audit_webhook", "")["multipleTargets"], true);
         assert!(super::help("site", "", true).is_ok_and(|text| text.contains("MINIO_SITE_REGION")));
     }

@@ -17,10 +17,8 @@ pub(super) fn follow(
     adjusted: Adjusted,
 ) -> impl Future<Output = ()> {
     let (runtime, places) = (store.runtime().clone(), overview.places);
-    let reporter = (runtime.core() == CoreId(0)).then(|| {
-        let node = places.endpoint(places.this).to_owned();
-        Reporter::new(&runtime, server.errands(), node, store.deployment())
-    });
+    let reporter = (runtime.core() == CoreId(0))
+        .then(|| Reporter::new(&runtime, server.reports(), store.deployment()));
     let settings = server.settings().clone();
     let apply = move |now: &Adjustable| {
         store.set_parity(now.parity.clone());

@@ -10,7 +10,7 @@ use std::time::Duration;
 use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::{Clock, Moment, Spawn};
-use basalt_net::wire::message::Wanted;
+use basalt_net::wire::message::{Awaited, Wanted};
 use futures_channel::mpsc;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
@@ -41,6 +41,12 @@ pub(super) enum Question {
         after: Moment,
         until: Moment,
     },
+    /// The events of such a span.
+    Events {
+        awaited: Awaited,
+        after: Moment,
+        until: Moment,
+    },
     /// Has requests of S3 wait, or go on.
     Freeze(bool),
     /// Only whether the core answers.
@@ -51,7 +57,7 @@ pub(super) enum Question {
 pub(super) enum Known {
     Counts(Box<Counts>),
     Background(Box<Background>),
-    Traces(Vec<(Moment, String)>),
+    Lines(Vec<(Moment, String)>),
     Done,
 }
 
@@ -127,21 +133,16 @@ impl Gathering {
         Some(all)
     }
 
-    /// The requests that have ended on any core, in the order in which they did; `None` as above.
-    pub(super) async fn traces(
-        &self,
-        wanted: Wanted,
-        after: Moment,
-        until: Moment,
-    ) -> Option<String> {
-        let mut traces = Vec::new();
-        for known in self.ask_all(Question::Traces { wanted, after, until }).await? {
-            if let Known::Traces(seen) = known {
-                traces.extend(seen);
+    /// The traces or events of all cores, in the order in which they came; `None` as above.
+    pub(super) async fn lines(&self, question: Question) -> Option<String> {
+        let mut lines = Vec::new();
+        for known in self.ask_all(question).await? {
+            if let Known::Lines(seen) = known {
+                lines.extend(seen);
             }
         }
-        traces.sort_by_key(|(ended, _)| *ended);
-        Some(traces.into_iter().map(|(_, trace)| trace).collect())
+        lines.sort_by_key(|(at, _)| *at);
+        Some(lines.into_iter().map(|(_, line)| line).collect())
     }
 
     /// `None` where a core does not answer, as when the node stops.
@@ -207,9 +208,9 @@ mod tests {
                         ..Counts::default()
                     })),
                     // The later the core, the earlier its request.
-                    Question::Traces { until, .. } => {
+                    Question::Traces { until, .. } | Question::Events { until, .. } => {
                         let ended = Moment(until.0 - u64::from(core.0));
-                        Known::Traces(vec![(ended, core.0.to_string())])
+                        Known::Lines(vec![(ended, core.0.to_string())])
                     }
                     Question::Background { .. } | Question::Freeze(_) | Question::Pulse => {
                         Known::Done
@@ -218,7 +219,9 @@ mod tests {
                 let wanted = Wanted { s3: true, internal: true, only_failed: false, nanos_min: 0 };
                 for _ in 0..100 {
                     assert_eq!(gathering.sum().await.expect("all answer").received_bytes, 3);
-                    let traces = gathering.traces(wanted, Moment(0), runtime.now()).await;
+                    let traces = gathering
+                        .lines(Question::Traces { wanted, after: Moment(0), until: runtime.now() })
+                        .await;
                     assert_eq!(traces.as_deref(), Some("10"));
                 }
                 assert!(gathering.shared.open.borrow().waiting.is_empty());

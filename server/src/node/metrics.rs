@@ -5,6 +5,7 @@ mod background;
 mod idle;
 mod survey;
 mod usage;
+mod webhooks;
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -25,7 +26,6 @@ use super::process::{self, Reading};
 use super::progress::Work;
 use crate::object::Bucket;
 use crate::s3::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Health, MetricsPage, Rejection};
-use crate::webhook::Sent;
 pub(super) use background::{Background, Gauges};
 
 /// Name, help, and how it is read.
@@ -144,6 +144,7 @@ impl Teller<'_> {
                 |set: &SetState| raw(set) / set.quorums.drives as u64 * set.data_drives as u64;
             (sets.iter().map(raw).sum::<u64>(), sets.iter().map(data).sum::<u64>())
         };
+        let write_quorum = sets.iter().map(SetState::write_quorum).max().unwrap_or_default();
         let (raw_total, usable_total) = bytes(|drive| drive.capacity_bytes);
         let (raw_free, usable_free) = bytes(|drive| drive.free_bytes);
         for (name, help, value) in [
@@ -153,6 +154,7 @@ impl Teller<'_> {
             ("minio_cluster_capacity_usable_free_bytes", "As above, for data.", usable_free),
             ("minio_cluster_drive_online_total", "Drives that answer.", online as u64),
             ("minio_cluster_drive_offline_total", "Drives that do not.", (total - online) as u64),
+            ("minio_cluster_write_quorum", "The greatest of all sets.", write_quorum as u64),
             ("minio_cluster_drive_total", "Drives.", total as u64),
             ("minio_cluster_nodes_online_total", "Nodes that are connected.", connected as u64),
             (
@@ -338,35 +340,7 @@ impl Teller<'_> {
             text.family(name, help, "gauge");
             text.sample(name, &[server], bytes);
         }
-        self.audits(counts, text);
-    }
-
-    /// By target. MinIO numbers them; their names say more.
-    fn audits(&self, counts: &Counts, text: &mut Text) {
-        let figures: [(Figure<Sent>, &str); 3] = [
-            (
-                ("minio_audit_total_messages", "Documents for the target.", |one| one.documents),
-                "counter",
-            ),
-            (
-                (
-                    "minio_audit_failed_messages",
-                    "Those that did not reach it, by attempt.",
-                    |one| one.failures,
-                ),
-                "counter",
-            ),
-            (("minio_audit_target_queue_length", "Those that wait.", |one| one.waiting), "gauge"),
-        ];
-        for ((name, help, value), kind) in figures {
-            text.family(name, help, kind);
-            for (number, (target, sent)) in counts.audits.iter().enumerate() {
-                let id = format!("audit_http_{number}");
-                let labels: [(&str, &dyn Display); 3] =
-                    [("server", &self.server), ("target_id", &id), ("target_name", target)];
-                text.sample(name, &labels, value(sent));
-            }
-        }
+        webhooks::tell(counts, self.server, text);
     }
 
     /// By core, so that it is seen whether they are spread.

@@ -8,8 +8,7 @@ use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::DeploymentId;
 
 use crate::logging;
-use crate::outgoing::Runner;
-use crate::webhook::{Part, Target, Webhooks};
+use crate::webhook::{Target, Webhooks};
 
 /// Between two looks at the log.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -22,12 +21,9 @@ impl Reporter {
     /// Those of the start are sent too.
     pub(super) fn new(
         runtime: &GlommioRuntime,
-        errands: &Runner,
-        node: String,
+        webhooks: Rc<Webhooks<GlommioRuntime>>,
         deployment: DeploymentId,
     ) -> Self {
-        let part = Part { node, core: 0, cores: 1 };
-        let webhooks = Rc::new(Webhooks::new(runtime.clone(), Rc::clone(errands), part));
         let (clock, sender) = (runtime.clone(), Rc::clone(&webhooks));
         runtime.spawn(async move {
             let mut seen = 0;

@@ -1,4 +1,4 @@
-//! What this node has seen lately, and what all of them have, for administrators who look on.
+//! What this node has seen lately, and what all of them have, for administrators who look on and clients who listen.
 
 use std::rc::Rc;
 
@@ -7,7 +7,7 @@ use basalt_engine::units::DeploymentId;
 use basalt_net::wire::message::{Told, Topic};
 use futures_util::future::join_all;
 
-use super::gather::Gathering;
+use super::gather::{Gathering, Question};
 use super::nodes::Nodes;
 use super::places::Places;
 use crate::logging;
@@ -29,17 +29,21 @@ impl Witness {
 
     /// What this node has seen since then.
     pub(super) async fn tell(self, topic: Topic, after: u64) -> Told {
+        let until = self.gathering.runtime().now();
+        let of_cores = async |question| match self.gathering.lines(question).await {
+            Some(lines) => Told { until: until.0, lines },
+            None => Told { until: after, lines: String::new() },
+        };
         let mut told = match topic {
             Topic::Log => {
                 let node = self.places.endpoint(self.places.this);
                 logging::since(after, self.deployment, node)
             }
             Topic::Traces(wanted) => {
-                let until = self.gathering.runtime().now();
-                match self.gathering.traces(wanted, Moment(after), until).await {
-                    Some(lines) => Told { until: until.0, lines },
-                    None => Told { until: after, lines: String::new() },
-                }
+                of_cores(Question::Traces { wanted, after: Moment(after), until }).await
+            }
+            Topic::Events(awaited) => {
+                of_cores(Question::Events { awaited, after: Moment(after), until }).await
             }
         };
         if let Some(excess) = told.lines.len().checked_sub(BYTES_MAX) {

@@ -7,7 +7,7 @@ use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
-use super::api::{Condition, Deletion, ListVersions, ListedVersion};
+use super::api::{Condition, Deleted, Deletion, ListVersions, ListedVersion};
 use super::error::{Error, Result};
 use super::store::Store;
 
@@ -16,11 +16,14 @@ const PAGE: u32 = 1000;
 /// Times that a bucket is cleared into which others go on writing.
 const ATTEMPTS: u32 = 3;
 
+/// Is told of each version that is removed.
+type Removed<'a> = &'a dyn Fn(&Deletion, Deleted);
+
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Removes a bucket with all that it has.
-    pub async fn delete_bucket_whole(&self, name: &str) -> Result<()> {
+    pub async fn delete_bucket_whole(&self, name: &str, removed: Removed<'_>) -> Result<()> {
         for _ in 0..ATTEMPTS {
-            self.clear(name, Bytes::new(), |_| true).await?;
+            self.clear(name, Bytes::new(), |_| true, removed).await?;
             match self.delete_bucket(name).await {
                 Err(Error::BucketNotEmpty) => {}
                 deleted => return deleted,
@@ -30,10 +33,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     /// Removes the object `name`, and all whose keys go on from there behind a slash.
-    pub async fn delete_folder(&self, bucket: &str, name: &Bytes) -> Result<()> {
+    pub async fn delete_folder(
+        &self,
+        bucket: &str,
+        name: &Bytes,
+        removed: Removed<'_>,
+    ) -> Result<()> {
         let name = name.strip_suffix(b"/").unwrap_or(name);
-        self.clear(bucket, Bytes::copy_from_slice(name), |key| key == name).await?;
-        self.clear(bucket, Bytes::from([name, b"/"].concat()), |_| true).await
+        self.clear(bucket, Bytes::copy_from_slice(name), |key| key == name, removed).await?;
+        self.clear(bucket, Bytes::from([name, b"/"].concat()), |_| true, removed).await
     }
 
     /// Removes what is listed under `prefix`, as long as it `is_meant`.
@@ -42,6 +50,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         bucket: &str,
         prefix: Bytes,
         is_meant: impl Fn(&[u8]) -> bool,
+        removed: Removed<'_>,
     ) -> Result<()> {
         let mut after = None;
         loop {
@@ -59,7 +68,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             };
             let deletions: Vec<Deletion> =
                 listing.entries.into_iter().map_while(deletion).collect();
-            for deleted in self.delete_many(&bucket, &deletions).await? {
+            let outcomes = self.delete_many(&bucket, &deletions).await?;
+            for (deletion, outcome) in deletions.iter().zip(&outcomes) {
+                if let Ok(deleted) = outcome {
+                    removed(deletion, *deleted);
+                }
+            }
+            for deleted in outcomes {
                 match deleted {
                     Ok(_) | Err(Error::NoSuchKey) => {}
                     Err(error) => return Err(error),

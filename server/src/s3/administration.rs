@@ -5,6 +5,7 @@ mod bodies;
 mod buckets;
 mod identities;
 mod onlooking;
+mod services;
 mod settings;
 mod walk;
 
@@ -62,6 +63,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let verdict = |action, about| administrator.verdict(action, &about);
         let asking = administrator.asking(&verdict);
         match asked {
+            Asked::Known(Question::Info) => {
+                asking.check(Question::Info.actions())?;
+                Ok(answer::json(Box::pin(self.info()).await?))
+            }
             Asked::Known(question) => {
                 asking.check(question.actions())?;
                 Ok(answer::json((self.inner.admin)(question).await?))

@@ -102,7 +102,7 @@ impl Purpose {
 
 /// Who asks.
 #[derive(Clone)]
-enum Identity {
+pub(super) enum Identity {
     Root,
     User(Rc<Subject>),
     Anonymous,
@@ -138,6 +138,10 @@ impl Authenticated {
     #[cfg(test)]
     pub(super) fn into_payload(self) -> Payload {
         self.payload
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        self.identity.clone()
     }
 
     pub(super) fn is_anonymous(&self) -> bool {

@@ -18,6 +18,7 @@ use super::tagging::{self, BUCKET_TAGS, kept_of_bucket};
 use super::watch::Watch;
 use super::xml::{self, Writer};
 use super::{Server, date};
+use crate::events::{Kind, Version};
 use crate::object::{Bucket, Error, Tags, Versioning};
 use crate::policy::Action;
 
@@ -131,6 +132,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 error.into()
             });
         }
+        self.announce(request, Kind::BucketCreated, Version::default);
         // Cut off in between, the bucket is there without: nobody was told that it has them.
         if !tags.is_empty() {
             self.store().set_bucket_setting(name, BUCKET_TAGS, kept_of_bucket(&tags)).await?;
@@ -202,12 +204,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         _authorized: Authorized,
     ) -> Result<Answer<M, R>, Failure> {
         let name = request.bucket();
+        let removed = |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
         let deleted = match is_forced(&request.headers)? {
-            true => self.store().delete_bucket_whole(name).await,
+            true => self.store().delete_bucket_whole(name, &removed).await,
             false => self.store().delete_bucket(name).await,
         };
         match deleted {
-            Ok(()) => Ok(answer::empty(StatusCode::NO_CONTENT)),
+            Ok(()) => {
+                self.announce(request, Kind::BucketRemoved, Version::default);
+                Ok(answer::empty(StatusCode::NO_CONTENT))
+            }
             // What is left there may show in no list of objects.
             Err(Error::BucketNotEmpty)
                 if self.store().bucket(name).await?.versioning != Versioning::Unset =>

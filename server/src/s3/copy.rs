@@ -20,6 +20,7 @@ use super::target::decode;
 use super::versioning::{parse_name, set_written_version};
 use super::xml::Writer;
 use super::{Server, date, tagging};
+use crate::events::{Kind, Version};
 use crate::object::ObjectBody;
 use crate::object::error::SourceError;
 use crate::object::{
@@ -65,15 +66,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             return Err(Failure::new(Code::InvalidRequest, text));
         }
         check_size(info.size)?;
+        let metadata = || match replaces {
+            true => attributes::metadata(headers),
+            false => attributes::copied(&info.metadata, headers),
+        };
         let put = Put {
             bucket: request.bucket().to_owned(),
             key: request.key().clone(),
             size: info.size,
             class,
-            metadata: match replaces {
-                true => attributes::metadata(headers)?,
-                false => attributes::copied(&info.metadata, headers)?,
-            },
+            metadata: metadata()?,
             tags: if replaces_tags { new_tags } else { info.tags.clone() },
             condition,
         };
@@ -81,6 +83,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let mut copied = Copied::new(body, kept.unwrap_or(Algorithm::DEFAULT));
         let written = self.store().put(put, &mut copied).await;
         let written = written.map_err(|error| copied.cause(error))?;
+        self.announce(request, Kind::Copy, || {
+            Version::written(&written, metadata().unwrap_or_default())
+        });
         let mut answer = self.copied("CopyObjectResult", &written, &info);
         set_written_version(&mut answer, written.name);
         Ok(answer)

@@ -76,7 +76,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             entry.allow(self.check_entry(&asker, request.bucket(), entry).await);
         }
-        let outcomes = self.delete_entries(request.bucket(), &deletions.entries).await?;
+        let outcomes = self.delete_entries(request, &deletions.entries).await?;
         Ok(answer::xml(deletions.answer(&outcomes)))
     }
 
@@ -93,18 +93,22 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// One outcome for each entry, in order.
     async fn delete_entries(
         &self,
-        bucket: &str,
+        request: &Request,
         entries: &[Entry],
     ) -> Result<Vec<Result<Deleted, Failure>>, Failure> {
         let valid: Vec<Deletion> =
             entries.iter().filter_map(|entry| entry.deletion.clone().ok()).collect();
-        let mut done = self.store().delete_many(bucket, &valid).await?.into_iter();
+        let mut done = self.store().delete_many(request.bucket(), &valid).await?.into_iter();
         let outcome = |entry: &Entry| {
             let deletion = entry.deletion.clone()?;
             match done.next().expect("one for each valid entry") {
                 // Nothing to delete is a success, whatever it was to match.
                 Err(Error::NoSuchKey) => Ok(Deleted { version: deletion.version, marker: false }),
-                outcome => outcome.map_err(Failure::from),
+                Err(error) => Err(error.into()),
+                Ok(deleted) => {
+                    self.announce_deletion(request, &deletion, deleted);
+                    Ok(deleted)
+                }
             }
         };
         Ok(entries.iter().map(outcome).collect())

@@ -202,6 +202,7 @@ codes! {
     SlowDown = 503 "SlowDown",
     StorageFull = 507 "XMinioStorageFull",
     TooManyRequests = 429 "TooManyRequests",
+    UnsupportedNotification = 400 "UnsupportedNotification",
     UriTooLong = 414 "URITooLong",
 }
 

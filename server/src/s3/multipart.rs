@@ -94,6 +94,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
         let written =
             self.store().complete_upload(bucket, key, id, &parts, condition, &claims).await?;
+        self.announce_completion(request, &written).await;
         let location = self.location(&request.headers, bucket, key);
         let mut answer = answer::xml(completion(request, &location, &written));
         set_written_version(&mut answer, written.name);

@@ -17,6 +17,7 @@ use super::request::Request;
 use super::versioning::{DELETE_MARKER, set_version, set_written_version, version_asked};
 use super::watch::Watch;
 use super::{Server, checksum, tagging};
+use crate::events::{Kind, Version};
 use crate::object::{Checksum, Condition, Deleted, Deletion, Error, Put, Written};
 
 /// Longest object or part of one PUT, in bytes.
@@ -49,6 +50,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             false => self.store().put(put, &mut body).await?,
         };
+        self.announce(request, Kind::Put, || {
+            Version::written(&written, attributes::metadata(&request.headers).unwrap_or_default())
+        });
         let mut answer = written_answer(&written);
         if !written.checksums.is_empty() {
             set_checksum_type(&mut answer, &written.checksums);
@@ -94,14 +98,19 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 let text = "x-minio-force-delete removes every version: it goes with no versionId and no condition.";
                 return Err(Failure::new(Code::InvalidRequest, text));
             }
-            self.store().delete_folder(request.bucket(), request.key()).await?;
+            let removed =
+                |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
+            self.store().delete_folder(request.bucket(), request.key(), &removed).await?;
             return Ok(answer::empty(StatusCode::NO_CONTENT));
         }
         let condition = attributes::delete_condition(&request.headers)?;
         let version = version_asked(request)?;
         let deletion = Deletion { key: request.key().clone(), version, condition };
         let deleted = match self.store().delete(request.bucket(), &deletion).await {
-            Ok(deleted) => deleted,
+            Ok(deleted) => {
+                self.announce_deletion(request, &deletion, deleted);
+                deleted
+            }
             // Nothing to delete is a success, whatever it was to match.
             Err(Error::NoSuchKey) => Deleted { version, marker: false },
             Err(error) => return Err(error.into()),

@@ -55,7 +55,10 @@ pub(super) enum Operation {
     DeleteConfiguration(Configuration),
     /// The only ACL is the private one: setting that changes nothing.
     PutAcl,
+    GetNotification,
     PutNotification,
+    /// For the events of a bucket, or of all.
+    Listen,
     /// A question whose answer is always that nothing is set.
     Unset(Unset),
     /// The removal of what is never set.
@@ -76,7 +79,6 @@ pub(super) enum Unset {
     Lifecycle,
     Logging,
     Metrics,
-    Notification,
     ObjectLock,
     Replication,
     RequestPayment,
@@ -96,7 +98,6 @@ impl Unset {
             Self::Lifecycle => "GetBucketLifecycle",
             Self::Logging => "GetBucketLogging",
             Self::Metrics => "GetBucketMetrics",
-            Self::Notification => "GetBucketNotification",
             Self::ObjectLock => "GetBucketObjectLockConfiguration",
             Self::Replication => "GetBucketReplicationConfiguration",
             Self::RequestPayment => "GetBucketRequestPayment",
@@ -201,6 +202,8 @@ impl Operation {
             Self::PutConfiguration(Configuration::PublicAccess) => "PutPublicAccessBlock",
             Self::DeleteConfiguration(Configuration::PublicAccess) => "DeletePublicAccessBlock",
             Self::PutAcl => "PutACL",
+            Self::Listen => "ListenNotification",
+            Self::GetNotification => "GetBucketNotification",
             Self::PutNotification => "PutBucketNotification",
             Self::Unset(unset) => unset.name(),
             Self::DeleteUnset(_) => "DeleteBucketConfiguration",
@@ -280,6 +283,7 @@ fn subresource(query: &Query) -> Result<Option<&str>, Failure> {
 fn of_service(method: &Method, subresource: Option<&str>) -> Option<Operation> {
     match (method, subresource) {
         (&Method::GET, None) => Some(Operation::ListBuckets),
+        (&Method::GET, Some("events")) => Some(Operation::Listen),
         _ => None,
     }
 }
@@ -309,6 +313,8 @@ fn of_bucket(method: &Method, subresource: Option<&str>, query: &Query) -> Optio
         (&Method::GET, Some("policyStatus")) => Some(Operation::GetBucketPolicyStatus),
         (&Method::PUT, Some("acl")) => Some(Operation::PutAcl),
         (&Method::PUT, Some("notification")) => Some(Operation::PutNotification),
+        (&Method::GET, Some("notification")) => Some(Operation::GetNotification),
+        (&Method::GET, Some("events")) => Some(Operation::Listen),
         (&Method::GET, Some(name)) => configuration(name)
             .map(Operation::GetConfiguration)
             .or_else(|| unset(name).map(Operation::Unset)),
@@ -375,7 +381,6 @@ fn unset(subresource: &str) -> Option<Unset> {
         "lifecycle" => Unset::Lifecycle,
         "logging" => Unset::Logging,
         "metrics" => Unset::Metrics,
-        "notification" => Unset::Notification,
         "object-lock" => Unset::ObjectLock,
         "replication" | "replication-metrics" => Unset::Replication,
         "requestPayment" => Unset::RequestPayment,
@@ -466,7 +471,7 @@ mod tests {
             ("PUT", "/b/k?annotation=x"),
             ("GET", "/b/k?abac"),
             ("GET", "/b?abac"),
-            ("GET", "/b?events=a&events=b&prefix=&suffix=&ping=10"),
+            ("GET", "/b/k?events=a&events=b"),
             ("GET", "/b/k?lambdaArn=a"),
             ("GET", "/?session-token"),
             ("DELETE", "/b/k?v12"),

@@ -13,6 +13,7 @@ use super::attributes::{self, CONTENT_HEADERS};
 use super::auth::{Arrival, access_key_of_form, parse_decimal};
 use super::body::{Checksums, Expected, RequestBody};
 use super::error::{Code, Failure};
+use super::events::Occasion;
 use super::form::{self, Form};
 use super::incoming::Incoming;
 use super::object::{checked_size, written_answer};
@@ -23,6 +24,7 @@ use super::versioning::set_written_version;
 use super::watch::Watch;
 use super::xml::Writer;
 use super::{Server, tagging};
+use crate::events::{Kind, Version};
 use crate::object::{Condition, Put, Tags, Written};
 
 /// Fields that speak of the signature and not of the object.
@@ -39,7 +41,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         target: Target,
         headers: &HeaderMap,
-        arrival: Arrival,
+        (id, arrival): (u64, Arrival),
         body: &mut Incoming<'_, B>,
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
@@ -83,9 +85,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         let tags = tags_of(&form)?;
         let named = (bucket.as_str(), key.as_bytes());
+        let mut occasion = Occasion::new(id, authenticated.identity(), arrival.peer);
         let authorized = self.authorize_form(authenticated, &headers, &tags, named, arrival);
         let authorized = authorized.await?;
         self.throttle(flight)?;
+        self.learn_rules(&mut occasion, bucket).await?;
         self.check_acl(bucket, &headers).await?;
         file.begin(watch).await?;
         if let Some(policy) = &policy {
@@ -107,6 +111,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         drop(source);
         match (written, file.fault()) {
             (Ok(written), _) => {
+                self.announce_of(
+                    (&occasion, request),
+                    (Kind::Post, bucket, key.as_bytes()),
+                    || {
+                        Version::written(
+                            &written,
+                            attributes::metadata(&headers).unwrap_or_default(),
+                        )
+                    },
+                );
                 let location = self.location(request, bucket, key.as_bytes());
                 Ok(posted(&form, bucket, &key, location, &written))
             }

@@ -17,6 +17,7 @@ use super::request::Request;
 use super::versioning::{set_version, version_asked};
 use super::xml::Writer;
 use super::{Server, checksum, date};
+use crate::events::{Kind, Version};
 use crate::object::{self, ObjectBody, ObjectInfo, ObjectPart, Span, StorageClass, VersionName};
 
 /// Headers of the answer that a GET may choose, with the parameter that chooses.
@@ -83,11 +84,15 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             let mut answer = asked.head_of_answer(&info, &parts, sent)?;
             let Some(body) = body else {
                 assert_eq!(sent.length(&info), 0, "bytes were selected, and none are sent");
+                if sent != Sent::NotModified {
+                    self.announce(request, Kind::Get, || Version::read(&info));
+                }
                 return Ok(answer);
             };
             let error = match AnswerBody::streamed(body, sent.length(&info)).await {
                 Ok(body) => {
                     *answer.body_mut() = body;
+                    self.announce(request, Kind::Get, || Version::read(&info));
                     return Ok(answer);
                 }
                 Err(error) => error,
@@ -150,7 +155,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
         let sent = asked.select(&info, &parts)?;
-        asked.head_of_answer(&info, &parts, sent)
+        let answer = asked.head_of_answer(&info, &parts, sent)?;
+        if sent != Sent::NotModified {
+            self.announce(request, Kind::Head, || Version::read(&info));
+        }
+        Ok(answer)
     }
 
     pub(super) async fn object_attributes(
@@ -170,6 +179,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             false => (self.store().head(bucket, key, version).await?, Vec::new()),
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
+        self.announce(request, Kind::Attributes, || Version::read(&info));
         let mut answer = answer::xml(wanted.document(&info, &parts));
         answer::set(&mut answer, LAST_MODIFIED, &date::http(info.modified_ms));
         set_version(&mut answer, info.version);

@@ -8,6 +8,7 @@ use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
 use super::checksum;
 use super::copy::Origin;
 use super::error::{Code, Failure};
+use super::events::Occasion;
 use super::operation::Operation;
 use super::target::Target;
 
@@ -22,6 +23,7 @@ pub(super) struct Request {
     pub(super) headers: HeaderMap,
     /// What a copy comes from: read once, for the check and for the copy.
     pub(super) origin: Option<Origin>,
+    pub(super) occasion: Occasion,
 }
 
 impl Request {
@@ -57,7 +59,7 @@ impl Request {
             Operation::CopyObject | Operation::CopyPart => Some(Origin::of(&headers)?),
             _ => None,
         };
-        Ok(Self { operation, target, headers, origin })
+        Ok(Self { operation, target, headers, origin, occasion: Occasion::default() })
     }
 
     /// Of an operation on a bucket or object.

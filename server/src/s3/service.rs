@@ -17,6 +17,7 @@ use http_body::Body;
 use super::answer::{self, Answer, AnswerBody};
 use super::auth::{Admitted, Arrival, Authorized, Head, Needs};
 use super::error::{Code, Failure};
+use super::events::{Occasion, Signed};
 use super::incoming::Incoming;
 use super::monitoring::Question;
 use super::operation::{FORM, Operation};
@@ -41,7 +42,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         watch: &Rc<Watch<R>>,
     ) -> Answer<M, R> {
         let (mut parts, body) = request.into_parts();
-        let request_id = format!("{:016X}", self.inner.runtime.random_u64());
+        let id = self.inner.runtime.random_u64();
+        let request_id = format!("{id:016X}");
         let began = self.inner.runtime.now();
         let head_bytes = head_bytes(&parts);
         self.inner.tally.received(head_bytes);
@@ -64,7 +66,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let bucket = hosted.clone();
         let work = async {
             addressed?;
-            self.run((&method, &uri, parts.headers), bucket, arrival, &mut body, watch).await
+            self.run((&method, &uri, parts.headers), bucket, (id, arrival), &mut body, watch).await
         };
         let outcome = AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
             tracing::error!(%method, path = uri.path(), request_id, "a request panicked");
@@ -164,7 +166,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         (method, uri, headers): (&Method, &Uri, HeaderMap),
         hosted: Option<String>,
-        arrival: Arrival,
+        (id, arrival): (u64, Arrival),
         body: &mut Incoming<'_, B>,
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
@@ -213,7 +215,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         if auth::is_form(&head) {
             body.flight.asks(FORM, target.bucket.as_deref());
-            return self.post_object(target, &headers, arrival, body, watch).await;
+            return self.post_object(target, &headers, (id, arrival), body, watch).await;
         }
         let claimant = self.claimant(&head).await?;
         head.claimant = claimant.as_ref();
@@ -222,15 +224,25 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             traced.is_signed_by(self.signer(head.access_key(), &authenticated));
         }
         let hoisted = std::mem::take(&mut authenticated.hoisted);
-        let request = Request::new(method, target, headers, hoisted)?;
+        let listener = Signed::of(&head, arrival);
+        let mut request = Request::new(method, target, headers, hoisted)?;
         body.flight.asks(request.operation.name(), request.target.bucket.as_deref());
         self.throttle(body.flight)?;
         let needs = Needs::of(&request)?;
+        let mut occasion = Occasion::new(id, authenticated.identity(), arrival.peer);
         let admitted = self.admit(authenticated, &request, arrival).await?;
+        if self.needs_rules(&request) {
+            self.learn_rules(&mut occasion, request.bucket()).await?;
+        }
+        request.occasion = occasion;
         let Needs::Known(needs) = needs else {
             return self.decide_and_perform(&request, admitted, body, watch).await;
         };
         let authorized = self.authorize(admitted, &needs).await?;
+        if let (Operation::Listen, Some(signed)) = (request.operation, listener) {
+            body.flight.gives_up_ticket();
+            return Box::pin(self.listen((request, signed, needs), authorized)).await;
+        }
         if matches!(
             request.operation,
             Operation::PutObject | Operation::CopyObject | Operation::CreateUpload
@@ -351,6 +363,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 self.delete_configuration(request, authorized, which).await
             }
             Operation::PutAcl => self.put_acl(request, authorized, body, watch).await,
+            Operation::Listen => unreachable!("a listener keeps its request"),
+            Operation::GetNotification => self.get_notification(request, authorized).await,
             Operation::PutNotification => {
                 self.put_notification(request, authorized, body, watch).await
             }

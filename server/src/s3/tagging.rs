@@ -17,6 +17,7 @@ use super::target::decode;
 use super::versioning::{set_version, version_asked};
 use super::watch::Watch;
 use super::xml::{self, Element, Writer, malformed};
+use crate::events::Kind;
 use crate::object::Tags;
 
 pub(super) const OBJECT_TAGS_MAX: usize = 10;
@@ -59,7 +60,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let version = request.parameter("versionId");
         let need = Need::of_version(PUT_TAGS, request.bucket(), request.key(), version);
         self.check(&asker, &need).await?;
-        self.set_tags(request, &tags, StatusCode::OK).await
+        self.set_tags(request, &tags, Kind::PutTags, StatusCode::OK).await
     }
 
     pub(super) async fn delete_object_tags(
@@ -67,17 +68,19 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer<M, R>, Failure> {
-        self.set_tags(request, &Tags::new(), StatusCode::NO_CONTENT).await
+        self.set_tags(request, &Tags::new(), Kind::DeleteTags, StatusCode::NO_CONTENT).await
     }
 
     async fn set_tags(
         &self,
         request: &Request,
         tags: &Tags,
+        kind: Kind,
         status: StatusCode,
     ) -> Result<Answer<M, R>, Failure> {
         let asked = version_asked(request)?;
         let version = self.store().set_tags(request.bucket(), request.key(), asked, tags).await?;
+        self.announce_unread(request, kind, version).await;
         let mut answer = answer::empty(status);
         set_version(&mut answer, version);
         Ok(answer)

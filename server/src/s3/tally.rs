@@ -66,6 +66,11 @@ pub struct Counts {
     pub index_bytes_max: u64,
     /// Accounts of requests that were sent to webhooks, by target.
     pub audits: BTreeMap<String, Sent>,
+    /// Likewise lines of the log, and events.
+    pub reports: BTreeMap<String, Sent>,
+    pub events: BTreeMap<String, Sent>,
+    /// Scheme and host of each of those targets.
+    pub endpoints: BTreeMap<String, String>,
 }
 
 /// Requests for one operation.
@@ -111,9 +116,16 @@ impl Counts {
         self.windows += other.windows;
         self.index_bytes += other.index_bytes;
         self.index_bytes_max += other.index_bytes_max;
-        for (target, sent) in &other.audits {
-            self.audits.entry(target.clone()).or_default().add(sent);
+        for (sums, others) in [
+            (&mut self.audits, &other.audits),
+            (&mut self.reports, &other.reports),
+            (&mut self.events, &other.events),
+        ] {
+            for (target, sent) in others {
+                sums.entry(target.clone()).or_default().add(sent);
+            }
         }
+        self.endpoints.extend(other.endpoints.clone());
     }
 }
 

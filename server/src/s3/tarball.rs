@@ -33,6 +33,7 @@ use super::request::{Request, check_key};
 use super::sigv4::hex_into;
 use super::watch::Watch;
 use super::{Server, attributes, tagging};
+use crate::events::{Kind, Version};
 use crate::object::{Condition, Error, Put, Source, Tags};
 use entries::{Arrived, Arriving, Entries, Entry};
 use unpacked::Unpacked;
@@ -56,6 +57,7 @@ struct Place(Unpacking);
 
 /// What holds for every object of a tarball.
 struct Plan<'a> {
+    request: &'a Request,
     bucket: &'a str,
     /// Stands before all names; empty, or with a slash at its end.
     prefix: String,
@@ -145,14 +147,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 if put.size <= SMALL_BYTES_MAX {
                     let mut content = Arrived(writers.beside(entries.whole()).await?);
                     writers.begin(key, async move {
-                        self.store().put(put, &mut content).await.map(drop).map_err(Failure::from)
+                        self.write_entry(plan, put, &mut content).await.map_err(Failure::from)
                     });
                     continue;
                 }
-                match writers.beside(self.store().put(put, &mut Arriving(entries))).await {
+                match writers.beside(self.write_entry(plan, put, &mut Arriving(entries))).await {
                     // The tarball itself failed.
                     Err(Error::Body(fault)) => return Err(fault.into()),
-                    outcome => writers.ended(&key, outcome.map(drop).map_err(Failure::from)),
+                    outcome => writers.ended(&key, outcome.map_err(Failure::from)),
                 }
             }
             Ok::<(), Failure>(())
@@ -161,6 +163,21 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         // Whatever happened, what was begun is ended.
         writers.finish().await;
         outcome.and_then(|()| writers.check())
+    }
+
+    async fn write_entry(
+        &self,
+        plan: &Plan<'_>,
+        put: Put,
+        content: &mut impl Source,
+    ) -> Result<(), Error> {
+        let (Request { occasion, headers, .. }, key) = (plan.request, put.key.clone());
+        let what = (Kind::Put, plan.bucket, &key[..]);
+        let metadata =
+            if self.is_wanted(occasion, what) { put.metadata.clone() } else { Vec::new() };
+        let written = self.store().put(put, content).await?;
+        self.announce_of((occasion, headers), what, || Version::written(&written, metadata));
+        Ok(())
     }
 
     /// What is to be written for an entry, if anything, and if it may be.
@@ -222,6 +239,7 @@ impl<'a> Plan<'a> {
         };
         let theirs = headers.iter().filter(|(name, _)| is_theirs(name.as_str()));
         Ok(Self {
+            request,
             bucket: request.bucket(),
             prefix,
             without_folders: is_set("ignore-dirs"),
@@ -280,4 +298,4 @@ fn inner_path(path: &str) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -57,8 +57,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::s3::testing::TestRequest;
     use crate::s3::testing::world::{refused, world};
+    use crate::s3::testing::{ACCESS, SECRET, TestRequest};
 
     #[test]
     fn cores_have_the_share_of_their_node_together() {
@@ -68,6 +68,28 @@ mod tests {
             let held: Vec<Ticket> = cores.iter().cycle().take(20).filter_map(ticket).collect();
             assert_eq!(held.len(), share);
         }
+    }
+
+    #[test]
+    fn an_archive_of_the_console_waits_for_its_turn() {
+        let world = world();
+        world.ask("PUT", "/bucket/a", &[], b"content of a");
+        let of_page =
+            |path| TestRequest::new("POST", path, "").with("x-console-token", &"a".repeat(64));
+        let shown = serde_json::json!({"name": ACCESS, "secret": SECRET}).to_string();
+        let session = world.send_to_console(&of_page("/api/session"), shown.as_bytes());
+        let cookie = session.header("set-cookie").split(';').next().expect("a cookie");
+        world.adjust(&[("MINIO_API_REQUESTS_MAX", "1")]);
+        let ticket = world.server().inner.throttle.ticket(NonZero::<usize>::MIN);
+        let wanted = br#"wanted={"bucket":"bucket","prefix":"","names":["a"]}"#;
+        let pipe = world.begin_at_console(&of_page("/api/archive").with("cookie", cookie), wanted);
+        let has_arrived = || {
+            world.simulation.run_for(Duration::from_secs(40));
+            String::from_utf8_lossy(&pipe.receive_bytes()).contains("content of a")
+        };
+        assert!(!has_arrived());
+        drop(ticket);
+        assert!(has_arrived());
     }
 
     #[test]

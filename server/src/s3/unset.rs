@@ -40,20 +40,6 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 
-    /// Takes the document that asks for no events, by which clients remove all.
-    pub(super) async fn put_notification<B: Body<Data = Bytes> + Unpin>(
-        &self,
-        request: &Request,
-        authorized: Authorized,
-        body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
-        let document = document(request, authorized, body, watch).await?;
-        self.check_exists(request).await?;
-        check_no_events(&document)?;
-        Ok(answer::empty(StatusCode::OK))
-    }
-
     /// Takes the ACL that everything has, given by name or as a document.
     pub(super) async fn put_acl<B: Body<Data = Bytes> + Unpin>(
         &self,
@@ -91,13 +77,6 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-pub(super) fn check_no_events(document: &[u8]) -> Result<(), Failure> {
-    match xml::parse(document, "NotificationConfiguration")?.children.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::not_implemented("The notification of events")),
-    }
-}
-
 /// `id` names one of those configurations of which a bucket may have several.
 fn nothing_set(unset: Unset, id: Option<&str>) -> Result<String, Failure> {
     let none_of = |root| match id {
@@ -114,7 +93,6 @@ fn nothing_set(unset: Unset, id: Option<&str>) -> Result<String, Failure> {
         Unset::Accelerate => return Ok(Writer::s3("AccelerateConfiguration").finish()),
         Unset::Acl => return Ok(private_acl()),
         Unset::Logging => return Ok(Writer::s3("BucketLoggingStatus").finish()),
-        Unset::Notification => return Ok(Writer::s3("NotificationConfiguration").finish()),
         Unset::RequestPayment => {
             return Ok(one("RequestPaymentConfiguration", "Payer", "BucketOwner"));
         }
@@ -257,16 +235,5 @@ mod tests {
             refused(&world.ask("PUT", target, &[], other.as_bytes()), 501, "NotImplemented");
             refused(&world.ask("PUT", target, &[], b""), 400, "MalformedXML");
         }
-    }
-
-    #[test]
-    fn events_can_be_set_to_none() {
-        let world = world();
-        let put = |rules| {
-            let text = format!("<NotificationConfiguration>{rules}</NotificationConfiguration>");
-            world.ask("PUT", "/bucket?notification", &[], text.as_bytes())
-        };
-        assert_eq!(put("").status, 200);
-        refused(&put("<QueueConfiguration/>"), 501, "NotImplemented");
     }
 }

@@ -11,6 +11,7 @@ use basalt_engine::seam::Clock;
 use super::Stored;
 use crate::config::{scrub, upload_rest};
 use crate::environment::Environment;
+use crate::events;
 use crate::node::upkeep::UploadRest;
 use crate::object::ClassParity;
 use crate::refusal::Refusal;
@@ -39,6 +40,8 @@ pub struct Adjustable {
     pub audits: Vec<Target>,
     /// Where warnings and errors of the log are sent.
     pub reports: Vec<Target>,
+    /// Where rules of buckets may send events.
+    pub events: Vec<Target>,
 }
 
 impl Adjustable {
@@ -63,6 +66,7 @@ impl Adjustable {
             region: region.map(|region| region.value.to_owned()),
             audits: webhook::targets("audit_webhook", environment)?,
             reports: webhook::targets("logger_webhook", environment)?,
+            events: webhook::targets(events::SUBSYSTEM, environment)?,
         })
     }
 }

@@ -58,7 +58,7 @@ const fn retired(key: &'static str) -> Setting {
 
 const NO_REPLICATION: &str = "buckets are not replicated";
 const NO_LIFECYCLE: &str = "there are no lifecycle rules";
-const NO_EVENTS: &str = "no events are sent";
+const NO_EVENTS: &str = "the scrub makes no events";
 const NO_JOBS: &str = "there are no batch jobs";
 const MAKES_WAY: &str = "the scrub makes way by how long its reads take; see scanner speed";
 const OWN_HEADERS: &str = "the console has fixed headers";
@@ -72,7 +72,8 @@ const fn fixed(key: &'static str, usual: &'static str) -> Setting {
 pub const COMMENT: Setting = told("comment", "");
 
 /// Subsystems that can be there several times, as targets with names of their own.
-const WITH_TARGETS: [&str; 3] = ["audit_webhook", "identity_openid", "logger_webhook"];
+const WITH_TARGETS: [&str; 4] =
+    ["audit_webhook", "identity_openid", "logger_webhook", "notify_webhook"];
 const TARGET_CHARACTERS_MAX: usize = 64;
 
 const WEBHOOK: [Setting; 12] = [
@@ -148,7 +149,7 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
             idle("odirect", "on", "direct I/O is used wherever a file system has it").of(Switch),
             fixed("gzip_objects", "off"),
             fixed("root_access", "on"),
-            idle("sync_events", "off", NO_EVENTS).of(Switch),
+            idle("sync_events", "off", "no request waits for a target").of(Switch),
             fixed("object_max_versions", "9223372036854775807"),
             retired("requests_deadline").of(Span),
             retired("ready_deadline").of(Span),
@@ -272,6 +273,19 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
         settings: &WEBHOOK,
     },
     Subsystem {
+        name: "notify_webhook",
+        description: "where events of buckets are sent",
+        settings: &[
+            here("enable", "", "off switches it off"),
+            here("endpoint", "", "the address that events are posted to"),
+            secret("auth_token", Effect::Here, "a bearer token, or a scheme and a token"),
+            here("queue_limit", "0", "events that may wait on a node; 0 for 100000").of(Count),
+            here("queue_dir", "", "a directory on each node, where events wait over a restart"),
+            fixed("client_cert", ""),
+            fixed("client_key", ""),
+        ],
+    },
+    Subsystem {
         name: "subnet",
         description: "MinIO's support, which this server does not call",
         settings: &[fixed("license", ""), fixed("api_key", ""), fixed("proxy", "")],
@@ -312,7 +326,7 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
 ];
 
 /// MinIO's subsystems for what this server does not have. They are off, and stay so.
-const ABSENT: [&str; 17] = [
+const ABSENT: [&str; 16] = [
     "audit_kafka",
     "compression",
     "etcd",
@@ -328,7 +342,6 @@ const ABSENT: [&str; 17] = [
     "notify_nsq",
     "notify_postgres",
     "notify_redis",
-    "notify_webhook",
     "policy_plugin",
 ];
 

@@ -248,7 +248,7 @@ mod tests {
         let set = |text: &str| Stored::default().with(text);
         for (text, named) in [
             ("nosuchsystem a=b", "nosuchsystem"),
-            ("notify_webhook:1 endpoint=http://x", "notify_webhook:1"),
+            ("notify_kafka:1 endpoint=http://x", "notify_kafka:1"),
             ("api nosuchkey=1", "nosuchkey"),
             ("api root_access=off", "root_access=off"),
             ("api", "nothing"),
@@ -334,11 +334,11 @@ mod tests {
     fn what_minio_has_beside_is_off() {
         let (none, environment) = (Stored::default(), Environment::default());
         assert_eq!(none.lines("etcd", &environment).as_deref(), Ok("etcd enable=off\n"));
-        let off = "notify_webhook:a enable=off auth_token=hidden";
+        let off = "notify_kafka:a enable=off auth_token=hidden";
         for done in [none.with(off), none.with_exported(off), none.without("compression")] {
             assert_eq!(done.as_ref(), Ok(&none));
         }
-        assert_eq!(without_secrets(off).as_deref(), Ok("notify_webhook:a enable=off"));
+        assert_eq!(without_secrets(off).as_deref(), Ok("notify_kafka:a enable=off"));
         assert!(none.with("compression enable=on").is_err());
         assert!(none.lines("audit_webhook:never", &environment).is_err());
         let stored = none.with(r#"api replication_workers="" requests_deadline="1m""#);

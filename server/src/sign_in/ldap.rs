@@ -214,6 +214,13 @@ impl<R: Runtime> Client<R> {
         Ok(self.in_time(look).await?.map(|found| found.to_string()))
     }
 
+    /// Whether it takes the account that looks people up.
+    pub async fn reaches(&self, directory: &Directory) -> bool {
+        let Ok(conversation) = self.in_time(self.connect(directory)).await else { return false };
+        conversation.end().await;
+        true
+    }
+
     async fn in_time<T>(
         &self,
         work: impl Future<Output = Result<T, conversation::Error>>,

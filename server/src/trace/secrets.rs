@@ -44,7 +44,7 @@ pub fn headers(headers: &HeaderMap) -> Headers {
     shown.collect()
 }
 
-fn capitalised(name: &str) -> String {
+pub(crate) fn capitalised(name: &str) -> String {
     let mut begins = true;
     let letter = |letter: char| {
         let capital = std::mem::replace(&mut begins, letter == '-');

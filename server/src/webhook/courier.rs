@@ -101,6 +101,7 @@ impl<R: Runtime> Courier<R> {
             sent.documents += 1;
             sent.waiting += u64::from(is_left);
             sent.failures += u64::from(!is_left);
+            sent.skipped += u64::from(!is_left);
         });
     }
 
@@ -222,7 +223,10 @@ impl<R: Runtime> Way<R> {
         let (mut attempt, mut pause) = (1, self.target.borrow().pause);
         let is_done = loop {
             let errand = errand(&self.target.borrow(), documents);
-            let trouble = match (self.errands)(errand).await {
+            self.count(|sent| sent.sending += 1);
+            let answered = (self.errands)(errand).await;
+            self.count(|sent| sent.sending -= 1);
+            let trouble = match answered {
                 Ok(answer) if answer.status.is_success() => {
                     self.endpoint.ends("documents are delivered again");
                     break true;

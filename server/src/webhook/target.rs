@@ -8,6 +8,7 @@ use http::{HeaderValue, Uri};
 
 use crate::config::parse_duration;
 use crate::environment::{Environment, Variable};
+use crate::events;
 use crate::identity::Secret;
 use crate::refusal::Refusal;
 use crate::settings::{Section, Stored, subsystem};
@@ -41,16 +42,30 @@ pub fn targets(name: &str, environment: &Environment) -> Result<Vec<Target>, Ref
     let subsystem = subsystem(name).expect("it is there");
     let mut targets = Vec::new();
     for target in Stored::default().targets(subsystem, environment) {
-        let section = Section::of(name, &target).ok_or_else(|| {
-            Refusal::usage(
-                format!("{name} cannot have the target {target:?}"),
-                "that is no name",
-                "name it by letters, digits, dots, dashes and underscores",
-            )
-        })?;
-        targets.extend(Target::decide(&section, environment)?);
+        // The first release passed over the variables for events: they keep no node from starting.
+        if name == events::SUBSYSTEM
+            && let Err(Refusal { cause, remedy, .. }) =
+                named(name, &target, &environment.over(std::iter::empty()))
+        {
+            tracing::warn!(
+                "{name}:{target} is off, as one of its variables is wrong: {cause}; {remedy}"
+            );
+            continue;
+        }
+        targets.extend(named(name, &target, environment)?);
     }
     Ok(targets)
+}
+
+fn named(name: &str, target: &str, environment: &Environment) -> Result<Option<Target>, Refusal> {
+    let section = Section::of(name, target).ok_or_else(|| {
+        Refusal::usage(
+            format!("{name} cannot have the target {target:?}"),
+            "that is no name",
+            "name it by letters, digits, dots, dashes and underscores",
+        )
+    })?;
+    Target::decide(&section, environment)
 }
 
 impl Target {
@@ -60,7 +75,7 @@ impl Target {
         environment: &Environment,
     ) -> Result<Option<Self>, Refusal> {
         let get = |key: &str| {
-            let setting = section.subsystem.setting(key).expect("every webhook has it");
+            let setting = section.subsystem.setting(key)?;
             environment.get(&section.variable(setting))
         };
         if get("enable").is_some_and(|variable| ["off", "false", "0"].contains(&variable.value)) {
@@ -90,13 +105,22 @@ impl Target {
                 "write it as the endpoint expects it: Bearer …",
             ));
         }
+        let is_of_events = section.subsystem.name == events::SUBSYSTEM;
+        let token = token.map(|token| match is_of_events && !token.value.contains(' ') {
+            true => Secret::new(format!("Bearer {}", token.value)),
+            false => Secret::new(token.value),
+        });
+        let queue = match number("queue_limit", 0)? {
+            0 => number("queue_size", QUEUE_DOCUMENTS)?.max(1),
+            limit => limit,
+        };
         let retries = number("max_retry", 0)? as u64;
         Ok(Some(Self {
             name: section.name(),
             endpoint: address(&endpoint)?,
-            token: token.map(|token| Secret::new(token.value)),
+            token,
             batch: number("batch_size", 1)?.max(1),
-            queue: number("queue_size", QUEUE_DOCUMENTS)?.max(1),
+            queue,
             directory: get("queue_dir").map(|directory| PathBuf::from(directory.value)),
             attempts: (retries > 0).then_some(retries + 1),
             pause: duration("retry_interval", PAUSE)?,
@@ -106,13 +130,14 @@ impl Target {
 
     /// Without what it may say beside the address: that can be a secret.
     pub(super) fn place(&self) -> String {
+        self.origin() + self.endpoint.path()
+    }
+
+    /// Scheme and host.
+    pub fn origin(&self) -> String {
         let authority = self.endpoint.authority().map_or("", |authority| authority.as_str());
         let host = authority.rsplit('@').next().unwrap_or_default();
-        format!(
-            "{}://{host}{}",
-            self.endpoint.scheme_str().unwrap_or_default(),
-            self.endpoint.path()
-        )
+        format!("{}://{host}", self.endpoint.scheme_str().unwrap_or_default())
     }
 }
 

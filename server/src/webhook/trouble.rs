@@ -11,6 +11,11 @@ fn told() -> MutexGuard<'static, BTreeSet<String>> {
     TOLD.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Whether this node knows of no trouble with the target of this name.
+pub fn is_online(target: &str) -> bool {
+    !told().contains(target)
+}
+
 /// Of one thing, as one core sees it.
 pub(super) struct Trouble {
     of: String,

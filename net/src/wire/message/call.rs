@@ -44,6 +44,7 @@ impl Call {
         match self {
             Self::Identify { .. } | Self::Format { .. } | Self::Mark { .. } | Self::Describe => 1,
             Self::End { .. } => 3,
+            Self::Tell { topic: Topic::Events(_), .. } => 7,
             Self::Tell { .. } | Self::Freeze { .. } => 4,
         }
     }
@@ -56,6 +57,17 @@ pub enum Topic {
     Traces(Wanted),
     /// The log.
     Log,
+    /// What happened to objects and buckets.
+    Events(Awaited),
+}
+
+/// Which events.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Awaited {
+    /// A bit for each.
+    pub kinds: u64,
+    /// A hash of its name; `None` for all.
+    pub bucket: Option<u64>,
 }
 
 /// Which requests.
@@ -131,6 +143,7 @@ enum WireCall {
     TellTraces { s3: bool, internal: bool, only_failed: bool, nanos_min: u64, after: u64 },
     TellLog { after: u64 },
     Freeze { is_frozen: bool },
+    TellEvents { kinds: u64, bucket: Option<u64>, after: u64 },
 }
 
 #[derive(Archive, Serialize)]
@@ -194,6 +207,9 @@ pub(super) fn pack(number: u32, call: &Call) -> Body {
         Call::Describe => WireCall::Describe,
         Call::End { restarts } => WireCall::End { restarts: *restarts },
         Call::Freeze { is_frozen } => WireCall::Freeze { is_frozen: *is_frozen },
+        Call::Tell { topic: Topic::Events(Awaited { kinds, bucket }), after } => {
+            WireCall::TellEvents { kinds: *kinds, bucket: *bucket, after: *after }
+        }
         Call::Tell { topic: Topic::Log, after } => WireCall::TellLog { after: *after },
         Call::Tell { topic: Topic::Traces(wanted), after } => {
             let Wanted { s3, internal, only_failed, nanos_min } = *wanted;
@@ -229,6 +245,11 @@ pub(super) fn open(body: &Bytes) -> Result<(u32, Call), Malformed> {
             Call::Tell { topic: Topic::Traces(wanted), after: after.to_native() }
         }
         ArchivedWireCall::Freeze { is_frozen } => Call::Freeze { is_frozen: *is_frozen },
+        ArchivedWireCall::TellEvents { kinds, bucket, after } => {
+            let bucket = bucket.as_ref().map(|bucket| bucket.to_native());
+            let awaited = Awaited { kinds: kinds.to_native(), bucket };
+            Call::Tell { topic: Topic::Events(awaited), after: after.to_native() }
+        }
         ArchivedWireCall::TellLog { after } => {
             Call::Tell { topic: Topic::Log, after: after.to_native() }
         }

@@ -304,15 +304,17 @@ fn payload_goes_to_the_request_and_the_reply_that_it_belongs_to() {
 }
 
 /// One of each kind.
-pub(in crate::wire) fn calls() -> [Call; 8] {
+pub(in crate::wire) fn calls() -> [Call; 9] {
     let (ticket, deployment, first) = (1 << 90, DeploymentId(3), SetIndex(700));
     let format = Call::Format { ticket, deployment, founded_sets: 600, first, maps: vec![map()] };
     let mark = Call::Mark { ticket, deployment, first };
     let wanted = Wanted { s3: true, internal: false, only_failed: true, nanos_min: 1 << 33 };
     let traces = Call::Tell { topic: Topic::Traces(wanted), after: 1 << 50 };
     let log = Call::Tell { topic: Topic::Log, after: 7 };
+    let events =
+        Call::Tell { topic: Topic::Events(Awaited { kinds: 5, bucket: Some(1 << 60) }), after: 9 };
     let (end, freeze) = (Call::End { restarts: true }, Call::Freeze { is_frozen: true });
-    [Call::Identify { ticket }, format, mark, Call::Describe, end, traces, log, freeze]
+    [Call::Identify { ticket }, format, mark, Call::Describe, end, traces, log, freeze, events]
 }
 
 /// One of each kind.

@@ -5,6 +5,7 @@ use super::super::overview::testing::set;
 use super::super::places::testing::places;
 use super::*;
 use crate::object::{Exempt, Versioning};
+use crate::webhook::Sent;
 
 const NODE_0: NodeIndex = NodeIndex(0);
 const NODE_1: NodeIndex = NodeIndex(1);
@@ -96,7 +97,10 @@ fn requests_are_told_by_operation_and_bucket() {
     let bucket =
         BucketCounts { sent_bytes: 8, apis: [("GetObject", api)].into(), ..Default::default() };
     counts.buckets.insert("bucket".to_owned(), bucket);
-    let sent = Sent { documents: 12, failures: 5, waiting: 1 };
+    let sent = Sent { documents: 12, failures: 5, waiting: 1, skipped: 2, sending: 0 };
+    counts.events.insert("notify_webhook".to_owned(), sent);
+    counts.reports.insert("logger_webhook".to_owned(), sent);
+    counts.endpoints.insert("logger_webhook".to_owned(), "http://logs".to_owned());
     counts.audits.insert("audit_webhook:hook".to_owned(), sent);
     let (mut text, places) = (Text::default(), places(1));
     teller(&places).requests(Some(&counts), &mut text);
@@ -106,9 +110,14 @@ fn requests_are_told_by_operation_and_bucket() {
         format!("minio_s3_requests_ttfb_seconds_distribution{{{server},api=\"getobject\"");
     let hook =
         format!("{{{server},target_id=\"audit_http_0\",target_name=\"audit_webhook:hook\"}}");
+    let events = format!("{{{server},target_id=\"_\",target_name=\"webhook\"}}");
+    let logs = format!("{{{server},endpoint=\"http://logs\",name=\"logger_webhook\"}}");
     for (sample, expected) in [
         (format!("basalt_index_memory_bytes{{{server}}}"), "6"),
         (format!("basalt_index_memory_limit_bytes{{{server}}}"), "7"),
+        (format!("minio_notify_target_total_events{events}"), "12"),
+        (format!("minio_notify_events_skipped_total{{{server}}}"), "2"),
+        (format!("minio_cluster_webhook_failed_messages{logs}"), "5"),
         (format!("minio_audit_total_messages{hook}"), "12"),
         (format!("minio_audit_failed_messages{hook}"), "5"),
         (format!("minio_audit_target_queue_length{hook}"), "1"),

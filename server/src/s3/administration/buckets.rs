@@ -5,21 +5,22 @@ use std::collections::BTreeMap;
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
+use http::HeaderMap;
 use http_body::Body;
 
 use super::bodies::Sent;
 use crate::admin::buckets::{Call, Document, Outcome};
 use crate::admin::{archive, quota};
+use crate::events::{Kind, Version};
 use crate::identity::Secret;
 use crate::object::{self, Bucket, Versioning};
 use crate::s3::answer::Answer;
 use crate::s3::bucket_policy::POLICY;
 use crate::s3::configuration::Configuration;
 use crate::s3::error::Failure;
+use crate::s3::events::Occasion;
 use crate::s3::request::check_bucket_name;
 use crate::s3::tagging::BUCKET_TAGS;
-use crate::s3::unset::check_no_events;
-use crate::s3::xml::Writer;
 use crate::s3::{Server, versioning, xml};
 
 /// Of all documents together, unpacked.
@@ -89,7 +90,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             documents.push((path(Document::Quota), quota::document(bucket.quota_bytes)));
         }
         // As MinIO tells it: of every bucket, so no archive is empty.
-        let notification = Writer::s3("NotificationConfiguration").finish();
+        let notification = self.notification(&bucket.name).await?;
         documents.push((path(Document::Notification), notification.into_bytes()));
         for (document, setting) in KEPT {
             let kept = self.store().bucket_setting(&bucket.name, setting).await?;
@@ -140,7 +141,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     async fn have_bucket(&self, name: &str) -> Result<(), Failure> {
         check_bucket_name(name)?;
         match self.store().create_bucket(name).await {
-            Ok(_) | Err(object::Error::BucketExists) => Ok(()),
+            Ok(_) => {
+                let nobody = (&Occasion::default(), &HeaderMap::new());
+                self.announce_of(nobody, (Kind::BucketCreated, name, b""), Version::default);
+                Ok(())
+            }
+            Err(object::Error::BucketExists) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
@@ -166,7 +172,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Document::PublicAccess => {
                 self.configure_bucket(bucket, Configuration::PublicAccess, &text).await
             }
-            Document::Notification => check_no_events(&text),
+            Document::Notification => self.set_notification(bucket, &text).await,
             Document::Lifecycle => lacks("Lifecycle of objects"),
             Document::Encryption => lacks("Encryption by the server"),
             Document::Quota => Ok(self.store().set_quota(bucket, quota::parse(&text)?).await?),

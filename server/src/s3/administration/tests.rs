@@ -35,7 +35,7 @@ fn root_is_told_whatever_region_it_signs_for() {
         (World::with(1, Some("eu-west-1"), false), "us-east-1"),
     ] {
         let told = world.send(&get("/minio/admin/v3/info", region).sign(), b"");
-        assert_eq!((told.status, told.text()), (200, r#"{"of":"Info"}"#), "{region}");
+        assert!(told.status == 200 && told.text().starts_with(r#"{"of":"Info""#), "{region}");
         assert_eq!(told.header("content-type"), "application/json");
     }
     let world = World::with(1, Some("eu-west-1"), false);

@@ -146,6 +146,11 @@ impl Needs {
             O::PutConfiguration(which) | O::DeleteConfiguration(which) => bucket(changing(which)),
             O::PutAcl if request.target.key.is_some() => Ok(vec![version(PUT_ACL)]),
             O::PutAcl => bucket(Action::PutBucketAcl),
+            O::Listen if request.target.bucket.is_some() => {
+                bucket(Action::ListenBucketNotification)
+            }
+            O::Listen => Ok(vec![Need::of_service(Action::ListenNotification)]),
+            O::GetNotification => bucket(Action::GetBucketNotification),
             O::PutNotification => bucket(Action::PutBucketNotification),
             O::Unset(Unset::Acl) if request.target.key.is_some() => Ok(vec![version(GET_ACL)]),
             O::Unset(Unset::Lock) => object(Action::GetObjectRetention),
@@ -238,7 +243,6 @@ fn reading(unset: Unset) -> Action {
         Unset::Lock => Action::GetObjectRetention,
         Unset::Lifecycle => Action::GetLifecycleConfiguration,
         Unset::Logging => Action::GetBucketLogging,
-        Unset::Notification => Action::GetBucketNotification,
         Unset::ObjectLock => Action::GetBucketObjectLockConfiguration,
         Unset::Replication => Action::GetReplicationConfiguration,
         Unset::RequestPayment => Action::GetBucketRequestPayment,
@@ -258,7 +262,6 @@ fn removing(unset: Unset) -> Action {
         Unset::Lock => Action::PutObjectRetention,
         Unset::Lifecycle => Action::PutLifecycleConfiguration,
         Unset::Logging => Action::PutBucketLogging,
-        Unset::Notification => Action::PutBucketNotification,
         Unset::ObjectLock => Action::PutBucketObjectLockConfiguration,
         Unset::Replication => Action::PutReplicationConfiguration,
         Unset::RequestPayment => Action::PutBucketRequestPayment,

@@ -186,6 +186,11 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
                 world.ask_together(&[("PUT", "/one", &[], b""), ("PUT", "/two", &[], b"")]);
             answers.into_iter().max_by_key(|answer| answer.status).expect("there are two")
         }
+        Code::UnsupportedNotification => {
+            let text =
+                b"<NotificationConfiguration><TopicConfiguration/></NotificationConfiguration>";
+            world.ask("PUT", "/bucket?notification", &[], text)
+        }
         Code::UriTooLong => get(&format!("/bucket?prefix={}", "p".repeat(9 << 10))),
         // A fault of the server; two that race for a bucket; a drive that is full; a bucket that is nothing to who
         // asks; told in JSON, or as the service of temporary credentials tells it.

@@ -7,13 +7,14 @@ use std::cell::RefCell;
 use std::io::{self, Write};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::stream;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Method, Response};
+use http::{HeaderMap, Method, Response, StatusCode, Uri};
 use http_body::Body;
 use hyper::body::Incoming;
 use serde::Deserialize;
@@ -30,6 +31,9 @@ use crate::s3::{date, decode, encoded};
 
 const FORM_BYTES_MAX: usize = 8 << 20;
 const KEYS_MAX: usize = 50_000;
+/// While the node is at `api requests_max`, an object is asked for again: so often, and after such a pause.
+const ATTEMPTS: u32 = 600;
+const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Deserialize)]
 struct Wanted {
@@ -129,11 +133,19 @@ impl<M: Mailbox, R: Runtime> Archive<M, R> {
     }
 
     async fn get(&self, name: &str) -> io::Result<Reply> {
-        let uri = format!("{}{}", self.folder, encoded(name)).parse().map_err(io::Error::other)?;
-        let head = (Method::GET, uri, HeaderMap::new());
-        let reply = self.visit.ask(&self.visitor, head, Content::whole("")).await.ok();
-        let reply = reply.filter(|reply| reply.status().is_success());
-        reply.ok_or_else(|| io::Error::other("an object of an archive cannot be read"))
+        let uri: Uri =
+            format!("{}{}", self.folder, encoded(name)).parse().map_err(io::Error::other)?;
+        for _ in 0..ATTEMPTS {
+            let head = (Method::GET, uri.clone(), HeaderMap::new());
+            match self.visit.ask(&self.visitor, head, Content::whole("")).await {
+                Ok(reply) if reply.status().is_success() => return Ok(reply),
+                Ok(reply) if reply.status() == StatusCode::TOO_MANY_REQUESTS => {
+                    self.visit.server.inner.runtime.sleep(PAUSE).await;
+                }
+                _ => break,
+            }
+        }
+        Err(io::Error::other("an object of an archive cannot be read"))
     }
 }
 

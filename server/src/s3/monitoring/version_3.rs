@@ -15,7 +15,7 @@ use crate::s3::error::Failure;
 /// all that begin so. The first that fits counts.
 type Renaming = (&'static str, &'static str);
 
-const GROUPS: [(&str, MetricsPage, &[Renaming]); 13] = [
+const GROUPS: [(&str, MetricsPage, &[Renaming]); 15] = [
     ("/api/requests", Node, &[("s3_requests_", ""), ("s3_traffic_", "traffic_")]),
     ("/audit", Node, &[("audit_", "")]),
     ("/bucket/api", Bucket, &[("bucket_requests_", ""), ("bucket_traffic_", "traffic_")]),
@@ -28,6 +28,7 @@ const GROUPS: [(&str, MetricsPage, &[Renaming]); 13] = [
             ("cluster_health_erasure_set_status", "health"),
             ("cluster_health_erasure_set_", ""),
             ("cluster_health_status", "overall_health"),
+            ("cluster_write_quorum", "overall_write_quorum"),
         ],
     ),
     (
@@ -64,6 +65,8 @@ const GROUPS: [(&str, MetricsPage, &[Renaming]); 13] = [
             ("cluster_bucket_total", "buckets_count"),
         ],
     ),
+    ("/logger/webhook", Node, &[("cluster_webhook_", "")]),
+    ("/notification", Node, &[("notify_", "")]),
     ("/scanner", Cluster, &[("node_scanner_", "")]),
     ("/system/cpu", Resource, &[("node_cpu_avg_load1", "load")]),
     (
@@ -104,15 +107,8 @@ const GROUPS: [(&str, MetricsPage, &[Renaming]); 13] = [
 /// Parity, which no page of version 2 has.
 const CONFIG: &str = "/cluster/config";
 /// Groups of which nothing is counted here. They are empty, so that a scrape of them is no alarm.
-const EMPTY: [&str; 7] = [
-    "/bucket/replication",
-    "/cluster/iam",
-    "/debug/go",
-    "/ilm",
-    "/logger/webhook",
-    "/notification",
-    "/replication",
-];
+const EMPTY: [&str; 5] =
+    ["/bucket/replication", "/cluster/iam", "/debug/go", "/ilm", "/replication"];
 
 /// Those below a path; of one bucket, where it ends in one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -66,6 +66,7 @@ pub(super) fn refuse_unknown_subresource(
         let is_signature = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("x-"));
         let is_known = SUBRESOURCES.contains(&name)
             || PARAMETERS.contains(&name)
+            || (name == "suffix" && query.has("events"))
             || name.starts_with("response-");
         if LATER_SUBRESOURCES.contains(&name) {
             return true;

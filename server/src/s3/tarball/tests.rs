@@ -16,7 +16,7 @@ const BY_GO: &str = "\
     150083307061636b65642062792053320a110d15006511cd15003b110419002704";
 
 /// A tar of these entries: kind, name and content.
-pub(super) fn tar(entries: &[(u8, &str, &[u8])]) -> Vec<u8> {
+pub(in crate::s3) fn tar(entries: &[(u8, &str, &[u8])]) -> Vec<u8> {
     let mut tar = Vec::new();
     for (kind, name, content) in entries {
         let mut block = [0; 512];

@@ -18,6 +18,7 @@ use md5::{Digest, Md5};
 
 use super::{ACCESS, NOW_MS, Pipe, SECRET, TestRequest, users};
 use crate::environment::Environment;
+use crate::events::Listeners;
 use crate::identity::WrappingKeys;
 use crate::object::testing::{DRIVES, TestMailbox, TestStore};
 use crate::object::{Algorithm, Hasher, Store};
@@ -144,14 +145,17 @@ impl World {
         let directory = TestDirectory::default();
         let dialing = directory.clone();
         let lines = Rc::new(move |to| std::future::ready(dialing.connect(&to)).boxed_local());
-        let onlookers: Rc<OnceCell<Rc<Onlookers>>> = Rc::default();
+        let onlookers: Rc<OnceCell<(Rc<Onlookers>, Rc<Listeners>)>> = Rc::default();
         let (there, clock) = (Rc::clone(&onlookers), runtime.clone());
         let look = move |topic, after: Vec<u64>| {
             let after = after.first().copied().unwrap_or_default();
-            let Topic::Traces(wanted) = topic else { panic!("the log is not the server's") };
-            let onlookers = there.get().expect("it serves");
-            let traces = onlookers.tell(&wanted, Moment(after), clock.now()).into_iter();
-            let lines = traces.map(|(_, trace)| trace).collect();
+            let (onlookers, listeners) = there.get().expect("it serves");
+            let lines = match topic {
+                Topic::Traces(wanted) => onlookers.tell(&wanted, Moment(after), clock.now()),
+                Topic::Events(awaited) => listeners.tell(awaited, Moment(after), clock.now()),
+                Topic::Log => panic!("the log is not the server's"),
+            };
+            let lines = lines.into_iter().map(|(_, line)| line).collect();
             std::future::ready(vec![Told { until: clock.now().0, lines }]).boxed_local()
         };
         let node = Node {
@@ -164,7 +168,8 @@ impl World {
             lines,
         };
         let server = Server::new(store.clone(), runtime.clone(), settings, node);
-        assert!(onlookers.set(Rc::clone(server.onlookers())).is_ok(), "it is made once");
+        let both = (Rc::clone(server.onlookers()), Rc::clone(server.listeners()));
+        assert!(onlookers.set(both).is_ok(), "it is made once");
         let peer = Cell::new(IpAddr::V4(Ipv4Addr::LOCALHOST));
         Self {
             simulation,
@@ -207,6 +212,10 @@ impl World {
         self.server.onlookers().are_there()
     }
 
+    pub(crate) fn server(&self) -> &Server<TestMailbox, SimRuntime> {
+        &self.server
+    }
+
     /// Drives keep what somebody is reading: waits until they take nobody for a reader any more.
     pub(crate) fn let_readers_go(&self) {
         self.simulation.run_for(Duration::from_secs(60));
@@ -239,6 +248,10 @@ impl World {
 
     /// One request to the console, on a connection of its own.
     pub(crate) fn send_to_console(&self, request: &TestRequest, body: &[u8]) -> Response {
+        self.end(self.begin_at_console(request, body))
+    }
+
+    pub(crate) fn begin_at_console(&self, request: &TestRequest, body: &[u8]) -> Pipe {
         let (pipe, site) = (Pipe::default(), crate::console::tests::site(None, &["/data"]).0);
         let console = Rc::new(crate::s3::Console::new(site));
         let (server, from) = (self.server.clone(), (pipe.clone(), self.peer.get()));
@@ -246,9 +259,7 @@ impl World {
             server.serve_console(&console, from, 1 << 20, std::future::pending()).await;
         });
         pipe.send(&request.wire(body));
-        let response = self.answer(&pipe, false);
-        pipe.close();
-        response
+        pipe
     }
 
     /// A connection that comes when there are too many.

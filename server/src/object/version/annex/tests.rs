@@ -182,14 +182,17 @@ fn what_is_protected_outlasts_every_removal() {
                 displace(store, place).await;
                 tag(store, name).await;
                 assert_eq!(remove(store, name).await, Err(refusal.clone()));
-                assert_eq!(store.delete_folder(BUCKET, &KEY).await, Err(refusal.clone()));
+                assert_eq!(
+                    store.delete_folder(BUCKET, &KEY, &|_, _| ()).await,
+                    Err(refusal.clone())
+                );
                 store
                     .set_versioning(BUCKET, Versioning::Suspended, Exempt::default())
                     .await
                     .unwrap();
                 plain(store).await;
                 store.delete(BUCKET, &Deletion::of(KEY.clone())).await.unwrap();
-                assert_eq!(store.delete_bucket_whole(BUCKET).await, Err(refusal));
+                assert_eq!(store.delete_bucket_whole(BUCKET, &|_, _| ()).await, Err(refusal));
                 settle_all(store).await;
                 free_orphans(&store.for_records()).await;
                 assert_eq!(get(store, name).await.unwrap(), "kept");
@@ -200,7 +203,7 @@ fn what_is_protected_outlasts_every_removal() {
                         .unwrap(),
                     false => store.runtime().sleep(Duration::from_secs(60)).await,
                 }
-                store.delete_bucket_whole(BUCKET).await.unwrap();
+                store.delete_bucket_whole(BUCKET, &|_, _| ()).await.unwrap();
             });
         }
     }

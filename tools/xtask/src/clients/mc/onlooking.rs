@@ -1,4 +1,4 @@
-//! What operators look at while a server runs: its requests, its log, and accounts of requests at a webhook.
+//! What operators look at while a server runs: its requests, its log, accounts of requests at a webhook, events.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;
@@ -18,6 +18,8 @@ pub(super) fn run(mc: &Mc<'_>, checks: &mut Checks) {
     checks.check("admin logs", mc.until(&["admin", "logs", "site", "--json"], "deploymentid"));
     checks.check("admin scanner status", scanner(mc));
     checks.check("admin config set audit_webhook", audit(mc));
+    checks.check("event add, ls and rm", events(mc));
+    checks.check("watch", watch(mc));
 }
 
 impl Mc<'_> {
@@ -31,16 +33,26 @@ impl Mc<'_> {
 }
 
 fn trace(mc: &Mc<'_>) -> Result<String> {
+    shows(mc, &["admin", "trace", "site", "--json"], &["ls", &mc.bucket], "s3.ListObjects")
+}
+
+fn watch(mc: &Mc<'_>) -> Result<String> {
+    let object = format!("{}/copy/5000", mc.bucket);
+    shows(mc, &["watch", &mc.bucket, "--json"], &["cat", &object], "s3:ObjectAccessed:Get")
+}
+
+/// One command prints these words while another is run again and again.
+fn shows(mc: &Mc<'_>, looking: &[&str], acting: &[&str], words: &str) -> Result<String> {
     let is_seen = AtomicBool::new(false);
     thread::scope(|scope| {
         // What was asked before anybody looked is not shown.
         let asking = scope.spawn(|| {
             while !is_seen.load(Ordering::Relaxed) {
-                mc.run(&["ls", &mc.bucket])?;
+                mc.run(acting)?;
             }
             anyhow::Ok(())
         });
-        let seen = mc.until(&["admin", "trace", "site", "--json"], "s3.ListObjects");
+        let seen = mc.until(looking, words);
         is_seen.store(true, Ordering::Relaxed);
         asking.join().expect("it does not panic")?;
         seen
@@ -68,6 +80,34 @@ fn audit(mc: &Mc<'_>) -> Result<String> {
     Ok(String::new())
 }
 
+fn events(mc: &Mc<'_>) -> Result<String> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let section = format!("notify_webhook:{}", mc.job.site.tag);
+    let arn = format!("arn:minio:sqs::{}:webhook", mc.job.site.tag);
+    let add = ["event", "add", &mc.bucket, &arn, "--event", "put", "--suffix", ".jpg"];
+    let refused = mc.refusal(&add)?;
+    ensure!(refused.contains("ARN does not exist"), "{refused}");
+    let endpoint = format!("endpoint=http://{}/events", listener.local_addr()?);
+    mc.run(&["admin", "config", "set", "site", &section, &endpoint])?;
+    // A core that is short of time learns of a setting a moment later.
+    let began = Instant::now();
+    while let Err(error) = mc.run(&add) {
+        ensure!(began.elapsed() < REQUEST_LIMIT, "{error:#}");
+    }
+    let is_listed =
+        || anyhow::Ok(String::from_utf8(mc.run(&["event", "ls", &mc.bucket])?)?.contains(&arn));
+    ensure!(is_listed()?, "the rule is not listed");
+    for key in ["event.txt", "event.jpg"] {
+        mc.run(&["cp", &format!("{}/copy/5000", mc.bucket), &format!("{}/{key}", mc.bucket)])?;
+    }
+    let event = take_one(&listener)?;
+    ensure!(event.contains("s3:ObjectCreated:Copy") && event.contains("event.jpg"), "{event}");
+    mc.run(&["event", "rm", &mc.bucket, &arn])?;
+    ensure!(!is_listed()?, "the rule is still listed");
+    mc.run(&["admin", "config", "reset", "site", &section])?;
+    Ok(String::new())
+}
+
 /// One request, which is answered well.
 fn take_one(listener: &TcpListener) -> Result<String> {
     listener.set_nonblocking(true)?;
@@ -76,7 +116,7 @@ fn take_one(listener: &TcpListener) -> Result<String> {
         match listener.accept() {
             Ok((stream, _)) => break stream,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                ensure!(began.elapsed() < REQUEST_LIMIT, "no account of a request came");
+                ensure!(began.elapsed() < REQUEST_LIMIT, "nothing came to the webhook");
                 thread::sleep(Duration::from_millis(20));
             }
             Err(error) => return Err(error.into()),
@@ -88,7 +128,7 @@ fn take_one(listener: &TcpListener) -> Result<String> {
     // A document ends with the brace that closes it.
     while !taken.ends_with(b"}") {
         let mut bytes = [0; 4096];
-        let count = stream.read(&mut bytes).context("an account of a request")?;
+        let count = stream.read(&mut bytes).context("a document at the webhook")?;
         ensure!(count > 0, "it ended early");
         taken.extend_from_slice(&bytes[..count]);
     }

@@ -1,0 +1,89 @@
+//! Kinds of events, by MinIO's names.
+
+/// Nodes tell each other their numbers: a new one comes last.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    Put,
+    Post,
+    Copy,
+    CompleteUpload,
+    PutTags,
+    DeleteTags,
+    PutRetention,
+    PutLegalHold,
+    Delete,
+    Marker,
+    Get,
+    Head,
+    Attributes,
+    GetRetention,
+    GetLegalHold,
+    BucketCreated,
+    BucketRemoved,
+}
+
+const NAMES: [(Kind, &str); 17] = [
+    (Kind::Put, "s3:ObjectCreated:Put"),
+    (Kind::Post, "s3:ObjectCreated:Post"),
+    (Kind::Copy, "s3:ObjectCreated:Copy"),
+    (Kind::CompleteUpload, "s3:ObjectCreated:CompleteMultipartUpload"),
+    (Kind::PutTags, "s3:ObjectCreated:PutTagging"),
+    (Kind::DeleteTags, "s3:ObjectCreated:DeleteTagging"),
+    (Kind::PutRetention, "s3:ObjectCreated:PutRetention"),
+    (Kind::PutLegalHold, "s3:ObjectCreated:PutLegalHold"),
+    (Kind::Delete, "s3:ObjectRemoved:Delete"),
+    (Kind::Marker, "s3:ObjectRemoved:DeleteMarkerCreated"),
+    (Kind::Get, "s3:ObjectAccessed:Get"),
+    (Kind::Head, "s3:ObjectAccessed:Head"),
+    (Kind::Attributes, "s3:ObjectAccessed:Attributes"),
+    (Kind::GetRetention, "s3:ObjectAccessed:GetRetention"),
+    (Kind::GetLegalHold, "s3:ObjectAccessed:GetLegalHold"),
+    (Kind::BucketCreated, "s3:BucketCreated:*"),
+    (Kind::BucketRemoved, "s3:BucketRemoved:*"),
+];
+
+/// Clients may ask for these, and nothing here makes them.
+const NEVER: [&str; 15] = [
+    "s3:LifecycleDelMarkerExpiration:Delete",
+    "s3:ObjectRemoved:DeleteAllVersions",
+    "s3:ObjectRemoved:NoOP",
+    "s3:ObjectRestore:Completed",
+    "s3:ObjectRestore:Post",
+    "s3:ObjectTransition:Complete",
+    "s3:ObjectTransition:Failed",
+    "s3:Replication:OperationCompletedReplication",
+    "s3:Replication:OperationFailedReplication",
+    "s3:Replication:OperationMissedThreshold",
+    "s3:Replication:OperationNotTracked",
+    "s3:Replication:OperationReplicatedAfterThreshold",
+    "s3:Scanner:BigPrefix",
+    "s3:Scanner:LargeVersions",
+    "s3:Scanner:ManyVersions",
+];
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        NAMES.iter().find(|(kind, _)| *kind == self).expect("each has a name").1
+    }
+}
+
+/// Some kinds, a bit each.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Kinds(pub(super) u64);
+
+impl Kinds {
+    /// These and what a name stands for: one kind, or with `:*` a family. `None` where it is no name.
+    pub fn with(self, name: &str) -> Option<Self> {
+        let is_meant = |one: &str| match name.strip_suffix(":*") {
+            Some(family) => one.rsplit_once(':').is_some_and(|(its, _)| its == family),
+            None => one == name,
+        };
+        let meant = NAMES.iter().filter(|(_, one)| is_meant(one));
+        let bits = meant.fold(0, |bits, (kind, _)| bits | 1 << *kind as u8);
+        (bits != 0 || NEVER.into_iter().any(is_meant)).then_some(Self(self.0 | bits))
+    }
+
+    pub fn have(self, kind: Kind) -> bool {
+        self.0 & 1 << kind as u8 != 0
+    }
+}

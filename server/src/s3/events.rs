@@ -1,0 +1,233 @@
+//! Makes the events of requests: `rules` says which go to targets, `listening` answers those who wait for them.
+//!
+//! A request learns its bucket's rules before it does anything, so announcing what it did neither waits nor fails. While
+//! no target is set and nobody listens, it reads nothing and allocates nothing for that.
+
+mod configuration;
+mod listening;
+mod rules;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use basalt_engine::seam::{Moment, Runtime};
+use basalt_net::mailbox::Mailbox;
+use http::HeaderMap;
+
+use super::Server;
+use super::auth::Identity;
+use super::error::Failure;
+use super::operation::Operation;
+use super::request::Request;
+use crate::events::{Cause, Event, Kind, Listeners, Version};
+use crate::object::{Deleted, Deletion, VersionName, Written};
+use crate::webhook::Webhooks;
+pub(super) use listening::Signed;
+use rules::Rules;
+
+/// By this receivers of MinIO's events know that a lifecycle rule was the cause.
+const AGENT_OF_EXPIRY: &str = "Internal: [ILM-Expiry]";
+
+/// What one core has for events.
+pub(super) struct Events<R: Runtime> {
+    pub(super) targets: Webhooks<R>,
+    pub(super) listeners: Rc<Listeners>,
+    /// By bucket, with the moment at which their read began.
+    rules: RefCell<BTreeMap<String, (Moment, Rc<Rules>)>>,
+    sequencer: Cell<u64>,
+    node: String,
+}
+
+impl<R: Runtime> Events<R> {
+    pub(super) fn new(targets: Webhooks<R>, node: String) -> Self {
+        let (listeners, rules, sequencer) = Default::default();
+        Self { targets, listeners, rules, sequencer, node }
+    }
+}
+
+/// What a request keeps for its events.
+#[derive(Default)]
+pub(super) struct Occasion {
+    /// The id of the request, who sent it, and from where.
+    sender: Option<(u64, Identity, IpAddr)>,
+    /// `None` while no target is set.
+    rules: Option<Rc<Rules>>,
+}
+
+impl Occasion {
+    pub(super) fn new(request_id: u64, identity: Identity, peer: IpAddr) -> Self {
+        Self { sender: Some((request_id, identity, peer)), rules: None }
+    }
+}
+
+/// What happened, in which bucket, to which key.
+type What<'a> = (Kind, &'a str, &'a [u8]);
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    /// Whether [`Self::learn_rules`] has anything to do for a request.
+    pub(super) fn needs_rules(&self, request: &Request) -> bool {
+        use Operation as O;
+        let has_targets = self.inner.events.targets.are_there();
+        let may_have_targets = has_targets || self.inner.settings.are_unread();
+        match request.operation {
+            // These can do without the drives that have the settings, and do not wait for them.
+            O::GetObject | O::HeadObject => has_targets,
+            O::DeleteObjects | O::DeleteBucket => may_have_targets,
+            _ => may_have_targets && request.target.key.is_some(),
+        }
+    }
+
+    pub(super) async fn learn_rules(
+        &self,
+        occasion: &mut Occasion,
+        bucket: &str,
+    ) -> Result<(), Failure> {
+        self.inner.settings.await_first_look().await;
+        if self.inner.events.targets.are_there() {
+            occasion.rules = Some(Box::pin(self.recent_rules(bucket)).await?);
+        }
+        Ok(())
+    }
+
+    /// Of the object or bucket that the request names.
+    pub(super) fn announce(
+        &self,
+        request: &Request,
+        kind: Kind,
+        version: impl FnOnce() -> Version,
+    ) {
+        self.announce_of((&request.occasion, &request.headers), what(request, kind), version);
+    }
+
+    pub(super) fn announce_of(
+        &self,
+        (occasion, headers): (&Occasion, &HeaderMap),
+        what: What<'_>,
+        version: impl FnOnce() -> Version,
+    ) {
+        if self.is_wanted(occasion, what) {
+            self.send_event(occasion, what, version(), self.cause(occasion, headers));
+        }
+    }
+
+    pub(super) fn announce_deletion(
+        &self,
+        request: &Request,
+        deletion: &Deletion,
+        deleted: Deleted,
+    ) {
+        let what = (Kind::of_deletion(deletion, deleted), request.bucket(), &deletion.key[..]);
+        let version = || Version::named(deleted.version);
+        self.announce_of((&request.occasion, &request.headers), what, version);
+    }
+
+    /// Of a version that the request has not read. Where it cannot be read now, only its name is told.
+    pub(super) async fn announce_unread(
+        &self,
+        request: &Request,
+        kind: Kind,
+        name: Option<VersionName>,
+    ) {
+        if self.is_wanted(&request.occasion, what(request, kind)) {
+            let info = Box::pin(self.store().head(request.bucket(), request.key(), name)).await;
+            self.announce(request, kind, || {
+                info.as_ref().map_or(Version::named(name), Version::read)
+            });
+        }
+    }
+
+    /// Its metadata is told unless the object was replaced at once.
+    pub(super) async fn announce_completion(&self, request: &Request, written: &Written) {
+        let kind = Kind::CompleteUpload;
+        if self.is_wanted(&request.occasion, what(request, kind)) {
+            let info = self.store().head(request.bucket(), request.key(), written.name);
+            let info = Box::pin(info).await.ok().filter(|info| info.etag == written.etag);
+            let metadata = info.map(|info| info.metadata).unwrap_or_default();
+            self.announce(request, kind, || Version::written(written, metadata));
+        }
+    }
+
+    /// Of what a lifecycle rule has deleted.
+    pub async fn announce_expiry(&self, bucket: &str, deletion: &Deletion, deleted: Deleted) {
+        let mut occasion = Occasion::default();
+        if let Err(failure) = self.learn_rules(&mut occasion, bucket).await {
+            tracing::warn!(bucket, "no target is told of an expiry: {}", failure.message);
+        }
+        let what = (Kind::of_deletion(deletion, deleted), bucket, &deletion.key[..]);
+        if self.is_wanted(&occasion, what) {
+            let host = self.inner.events.node.clone();
+            let cause = Cause { host, agent: AGENT_OF_EXPIRY, ..Cause::default() };
+            self.send_event(&occasion, what, Version::named(deleted.version), cause);
+        }
+    }
+
+    pub(super) fn is_wanted(&self, occasion: &Occasion, (kind, bucket, key): What<'_>) -> bool {
+        let listeners = &self.inner.events.listeners;
+        let has_target =
+            |rules: &Rules| !rules.targets(kind, &String::from_utf8_lossy(key)).is_empty();
+        (listeners.are_there() && listeners.want(self.inner.runtime.now(), kind, bucket))
+            || occasion.rules.as_deref().is_some_and(has_target)
+    }
+
+    fn cause<'a>(&'a self, occasion: &'a Occasion, headers: &'a HeaderMap) -> Cause<'a> {
+        let Some((request_id, identity, peer)) = &occasion.sender else { return Cause::default() };
+        let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        Cause {
+            user: match identity {
+                Identity::Root => self.inner.identities.root(),
+                Identity::User(subject) => &subject.name,
+                Identity::Anonymous => "",
+            },
+            host: peer.to_canonical().to_string(),
+            agent: header("user-agent").unwrap_or_default(),
+            request_id: format!("{request_id:016X}"),
+            // Receivers fetch objects from there, so no client has a say in it.
+            endpoint: match self.public_url() {
+                Some(url) => url.to_owned(),
+                None => format!("{}://{}", self.inner.scheme, self.inner.events.node),
+            },
+            range: header("range"),
+        }
+    }
+
+    fn send_event(
+        &self,
+        occasion: &Occasion,
+        (kind, bucket, key): What<'_>,
+        version: Version,
+        cause: Cause<'_>,
+    ) {
+        let Events { targets, listeners, sequencer, .. } = &self.inner.events;
+        let (now, at_ms) = (self.inner.runtime.now(), self.inner.runtime.wall().0);
+        // In nanoseconds, as MinIO's are.
+        sequencer.set((sequencer.get() + 1).max(at_ms * 1_000_000));
+        let (key, region) = (String::from_utf8_lossy(key), self.region());
+        let event = Event {
+            kind,
+            bucket,
+            key: &key,
+            version,
+            cause,
+            at_ms,
+            sequencer: sequencer.get(),
+            region: region.as_deref().unwrap_or_default(),
+            deployment: self.store().deployment(),
+            host_id: &self.inner.host_id,
+        };
+        if listeners.want(now, kind, bucket) {
+            listeners.keep(now, &event);
+        }
+        for target in occasion.rules.iter().flat_map(|rules| rules.targets(kind, &key)) {
+            targets.send_to(target, event.document());
+        }
+    }
+}
+
+fn what(request: &Request, kind: Kind) -> What<'_> {
+    (kind, request.bucket(), request.target.key.as_deref().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,147 @@
+//! `GET ?events=…`: an answer that goes on, with the events of all nodes, a line each.
+//!
+//! Invariant: nothing is sent unless the request, decided anew after the events were gathered, is still allowed.
+
+use std::time::Duration;
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use basalt_net::wire::message::Topic;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use http::{HeaderMap, HeaderName, Response};
+
+use super::rules::with_kind;
+use crate::events::{Filter, Interest, Kinds};
+use crate::s3::Server;
+use crate::s3::answer::{self, Answer, AnswerBody};
+use crate::s3::auth::{Arrival, Authorized, Head, Need, parse_decimal};
+use crate::s3::error::Failure;
+use crate::s3::request::Request;
+
+/// Between two looks at the nodes.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// No connection is silent for longer, whatever `ping` says.
+const PING_SECONDS_MAX: u64 = 10;
+
+/// What it takes, beside its target, to verify a listener's request again.
+pub(in crate::s3) struct Signed {
+    headers: HeaderMap,
+    body_sha256: Option<String>,
+    arrival: Arrival,
+}
+
+impl Signed {
+    /// `None` where the head is no listener's.
+    pub(in crate::s3) fn of(head: &Head<'_>, arrival: Arrival) -> Option<Box<Self>> {
+        head.target.query.has("events").then(|| {
+            let body_sha256 = head.body_sha256.map(str::to_owned);
+            Box::new(Self { headers: head.headers.clone(), body_sha256, arrival })
+        })
+    }
+}
+
+struct Listener<M: Mailbox, R: Runtime> {
+    server: Server<M, R>,
+    request: Request,
+    signed: Box<Signed>,
+    needs: Vec<Need>,
+    interest: Interest,
+    /// After so long a silence, this is sent.
+    ping: (Duration, &'static str),
+    /// Until when each node has told.
+    seen: Vec<u64>,
+}
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    pub(in crate::s3) async fn listen(
+        &self,
+        (request, signed, needs): (Request, Box<Signed>, Vec<Need>),
+        _authorized: Authorized,
+    ) -> Result<Answer<M, R>, Failure> {
+        let (interest, ping) = (interest(&request)?, ping(&request)?);
+        if let Some(bucket) = &interest.bucket {
+            self.store().bucket(bucket).await?;
+        }
+        self.store().require_all_upgraded("listening for events")?;
+        let (server, seen) = (self.clone(), Vec::new());
+        let mut listener = Listener { server, request, signed, needs, interest, ping, seen };
+        // From here on cores keep events, before the client learns that it listens.
+        (_, listener.seen) = listener.look().await;
+        let news = stream::unfold(listener, |mut listener| async move {
+            Some((listener.next().await?, listener))
+        });
+        let mut answer = Response::new(AnswerBody::endless(news.boxed_local()));
+        answer::set(&mut answer, CONTENT_TYPE, "text/event-stream");
+        answer::set(&mut answer, CACHE_CONTROL, "no-cache");
+        // Or nginx would hold lines back.
+        answer::set(&mut answer, HeaderName::from_static("x-accel-buffering"), "no");
+        Ok(answer)
+    }
+}
+
+impl<M: Mailbox, R: Runtime> Listener<M, R> {
+    /// `None` once it may not listen any more.
+    async fn next(&mut self) -> Option<Bytes> {
+        let runtime = self.server.inner.runtime.clone();
+        let (due, ping) = (runtime.now().plus(self.ping.0), Bytes::from(self.ping.1));
+        loop {
+            runtime.sleep(INTERVAL).await;
+            let (lines, seen) = self.look().await;
+            if lines.is_empty() && runtime.now() < due {
+                self.seen = seen;
+                continue;
+            }
+            return match self.decide_anew().await {
+                Ok(_) => {
+                    self.seen = seen;
+                    Some(if lines.is_empty() { ping } else { lines.into() })
+                }
+                // Nothing is decided: the same events are asked for again.
+                Err(failure) if failure.code.status().is_server_error() => Some(ping),
+                Err(_) => None,
+            };
+        }
+    }
+
+    async fn look(&self) -> (String, Vec<u64>) {
+        let topic = Topic::Events(self.interest.awaited());
+        let told = (self.server.inner.look)(topic, self.seen.clone()).await;
+        (self.interest.lines(&told), told.iter().map(|told| told.until).collect())
+    }
+
+    /// By the keys and policies of now. Only the age of the signature is that of its arrival.
+    async fn decide_anew(&self) -> Result<Authorized, Failure> {
+        let Self { server, request, signed, .. } = self;
+        let mut head = Head {
+            method: "GET",
+            target: &request.target,
+            headers: &signed.headers,
+            body_sha256: signed.body_sha256.as_deref(),
+            claimant: None,
+        };
+        let claimant = server.claimant(&head).await?;
+        head.claimant = claimant.as_ref();
+        let authenticated = server.inner.gate.authenticate(&head, signed.arrival.now_ms)?;
+        let arrival = Arrival { now_ms: server.inner.runtime.wall().0, ..signed.arrival };
+        let admitted = server.admit(authenticated, request, arrival).await?;
+        server.authorize(admitted, &self.needs).await
+    }
+}
+
+fn interest(request: &Request) -> Result<Interest, Failure> {
+    let query = &request.target.query;
+    let mut names = query.iter().filter(|one| one.name == "events");
+    let kinds = names.try_fold(Kinds::default(), |kinds, one| with_kind(kinds, &one.value))?;
+    let [prefix, suffix] = ["prefix", "suffix"].map(|name| query.get(name).map(str::to_owned));
+    Ok(Interest { kinds, bucket: request.target.bucket.clone(), filter: Filter { prefix, suffix } })
+}
+
+fn ping(request: &Request) -> Result<(Duration, &'static str), Failure> {
+    let Some(text) = request.parameter("ping") else { return Ok((Duration::from_secs(1), " ")) };
+    let seconds = parse_decimal(text).filter(|seconds| *seconds > 0);
+    let wrong = || Failure::argument("ping", text, "ping is a number of seconds, from 1 on.");
+    let seconds = seconds.ok_or_else(wrong)?.min(PING_SECONDS_MAX);
+    Ok((Duration::from_secs(seconds), "{\"Records\":null}\n"))
+}
