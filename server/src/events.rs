@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use crate::object::{Deleted, Deletion, Metadata, ObjectInfo, VersionName, Written};
-use crate::s3::{encoded, iso};
+use crate::s3::{encoded, precise};
 use crate::trace::secrets::capitalised;
 pub use filter::Filter;
 pub use kind::{Kind, Kinds};
@@ -106,7 +106,7 @@ impl Event<'_> {
             "eventVersion": "2.0",
             "eventSource": "minio:s3",
             "awsRegion": self.region,
-            "eventTime": iso(self.at_ms),
+            "eventTime": precise(self.at_ms),
             "eventName": self.kind.name(),
             "userIdentity": { "principalId": user },
             "requestParameters": request,

@@ -111,3 +111,39 @@ impl Listeners {
         kept.map(|(at, kept)| (Moment(at), kept.line.clone())).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::units::DeploymentId;
+
+    use super::*;
+    use crate::events::{Cause, Version};
+
+    #[test]
+    fn events_of_several_nodes_are_ordered_within_a_second() {
+        let line = |kind, bucket, at_ms| {
+            let (version, cause, deployment) =
+                (Version::default(), Cause::default(), DeploymentId(1));
+            let (key, sequencer, region, host_id) = ("key", 0, "", "");
+            Event {
+                kind,
+                bucket,
+                key,
+                version,
+                cause,
+                at_ms,
+                sequencer,
+                region,
+                deployment,
+                host_id,
+            }
+            .line()
+        };
+        let lines =
+            [line(Kind::Delete, "one", 2), line(Kind::Put, "one", 1), line(Kind::Put, "other", 1)];
+        let interest =
+            Interest { kinds: Kinds(!0), bucket: Some("one".into()), filter: Filter::default() };
+        let told = lines.clone().map(|lines| Told { until: 1, lines });
+        assert_eq!(interest.lines(&told), format!("{}{}", lines[1], lines[0]));
+    }
+}

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use super::catalog::{COMMENT, Effect, SUBSYSTEMS, Section, Setting, Subsystem, is_absent};
 use super::stored::Stored;
 use crate::environment::Environment;
+use crate::events;
 
 /// Of a subsystem and a key: what MinIO's exports hold of them does not say that somebody wanted it.
 const USUAL_OF_MINIO: (&str, &str, &str) = ("heal", "bitrotscan", "off");
@@ -17,6 +18,10 @@ impl Stored {
         let mut says_something = lines(text).any(leaves_off);
         for line in lines(text).filter(|line| !leaves_off(line)) {
             let (section, rest) = named(line)?;
+            // As with MinIO, what is set is on unless the line says otherwise.
+            if is_of_events(&section) {
+                stored.unset(&section, "enable");
+            }
             for (key, value) in pairs(rest)? {
                 stored.add(&section, &key, value)?;
                 says_something = true;
@@ -34,6 +39,10 @@ impl Stored {
                 if (section.subsystem.name, &key[..], &value[..]) != USUAL_OF_MINIO {
                     stored.add(&section, &key, value)?;
                 }
+            }
+            // It was off for want of an endpoint, which the environment may have here.
+            if is_of_events(&section) && stored.get(&section.name(), "endpoint").is_none() {
+                stored.unset(&section, "enable");
             }
         }
         Ok(stored)
@@ -83,6 +92,10 @@ impl Stored {
             let value = match self.get(&name, key) {
                 Some(value) => value,
                 None if *is_secret || *effect == Effect::Retired => continue,
+                // MinIO takes no export that leaves this one empty.
+                None if *key == "enable" && is_of_events(section) => {
+                    self.get(&name, "endpoint").map_or("off", |_| "on")
+                }
                 None => usual,
             };
             let _ = write!(text, " {key}={}", quoted(value));
@@ -130,6 +143,10 @@ impl Stored {
         let lines = SUBSYSTEMS.iter().map(|subsystem| self.lines(subsystem.name, environment));
         lines.collect::<Result<_, _>>().expect("they are there")
     }
+}
+
+fn is_of_events(section: &Section<'_>) -> bool {
+    section.subsystem.name == events::SUBSYSTEM
 }
 
 /// The same lines without the secrets in them, as the history shows them.
@@ -232,6 +249,17 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_target_of_events_is_on_once_it_is_set() {
+        let told = |stored: &Stored| stored.lines("notify_webhook", &Environment::of(&[])).unwrap();
+        let unset = Stored::default();
+        assert!(told(&unset).contains("enable=off"));
+        assert_eq!(unset.with_exported(&told(&unset)).unwrap(), unset);
+        let off = unset.with("notify_webhook enable=off endpoint=http://a").unwrap();
+        assert_eq!(unset.with_exported(&told(&off)).unwrap(), off);
+        assert!(told(&off.with("notify_webhook endpoint=http://b").unwrap()).contains("enable=on"));
+    }
 
     #[test]
     fn lines_say_what_they_are_meant_to() {

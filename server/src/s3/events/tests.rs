@@ -201,9 +201,9 @@ fn nothing_is_taken_that_an_earlier_release_would_pass_over() {
     world.adjust(&TARGET);
     done(&world, "PUT", "/bucket", "");
     assert_eq!(set(&world, "").status, 200);
-    assert!(set(&world, &rule(ARN, CREATED)).text().contains("a rule for events"));
+    assert!(set(&world, &rule(ARN, CREATED)).text().contains("events has to wait"));
     let listening = world.ask("GET", "/?events=s3:ObjectCreated:Put", &[], b"");
-    assert!(listening.text().contains("listening for events"));
+    assert!(listening.text().contains("events has to wait"));
 }
 
 #[test]
