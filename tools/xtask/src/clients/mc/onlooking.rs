@@ -102,7 +102,7 @@ fn events(mc: &Mc<'_>) -> Result<String> {
     }
     let event = take_one(&listener)?;
     ensure!(event.contains("s3:ObjectCreated:Copy") && event.contains("event.jpg"), "{event}");
-    mc.run(&["event", "rm", &mc.bucket, &arn])?;
+    mc.run(&[&["event", "rm"], &add[2..]].concat())?;
     ensure!(!is_listed()?, "the rule is still listed");
     mc.run(&["admin", "config", "reset", "site", &section])?;
     Ok(String::new())
