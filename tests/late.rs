@@ -128,7 +128,8 @@ fn a_drive_that_is_full_of_outdated_shards_is_filled_again() {
         assert!(count > 20, "{count}");
         let delete = async |number: usize| {
             let key = Bytes::from(number.to_string());
-            let deletion = Deletion { key, version: None, condition: Condition::None };
+            let deletion =
+                Deletion { key, version: None, condition: Condition::None, may_govern: false };
             story.store().delete(BUCKET, &deletion).await.expect("it is deleted");
         };
         let kept = count * 3 / 4;

@@ -63,8 +63,12 @@ async fn put_version(story: &Story, key: &str) -> Option<VersionName> {
 }
 
 async fn delete(story: &Story, key: &str, version: Option<VersionName>) -> Option<VersionName> {
-    let deletion =
-        Deletion { key: Bytes::from(key.to_owned()), version, condition: Condition::None };
+    let deletion = Deletion {
+        key: Bytes::from(key.to_owned()),
+        version,
+        condition: Condition::None,
+        may_govern: false,
+    };
     story.store().delete(BUCKET, &deletion).await.expect("it is deleted").version
 }
 
@@ -345,7 +349,12 @@ fn no_request_fails_for_a_new_map() {
                     let (written, read) = join(store.put(put, &mut body), read).await;
                     assert_eq!(written.err(), None, "PUT, seed {seed}");
                     assert!(matches!(read, None | Some(Error::NoSuchKey)), "{read:?}, seed {seed}");
-                    let deletion = Deletion { key, version: None, condition: Condition::None };
+                    let deletion = Deletion {
+                        key,
+                        version: None,
+                        condition: Condition::None,
+                        may_govern: false,
+                    };
                     assert_eq!(
                         store.delete(BUCKET, &deletion).await.err(),
                         None,

@@ -28,6 +28,7 @@ pub(crate) mod version;
 
 pub use api::*;
 pub use bucket::exempt::Exempt;
+pub use bucket::lock::{Lock, Period};
 pub use error::{Error, Result};
 pub use get::ObjectBody;
 pub use payload::read::WindowCounts;

@@ -233,7 +233,12 @@ impl Client {
             _ => (condition, need),
         };
         let client = format!("client {} delete if {condition:?}", self.number);
-        let deletion = Deletion { key: key.clone(), version: None, condition: condition.clone() };
+        let deletion = Deletion {
+            key: key.clone(),
+            version: None,
+            condition: condition.clone(),
+            may_govern: false,
+        };
         let (start, answer) = self
             .ask(move |store| async move { store.delete(BUCKETS[bucket], &deletion).await })
             .await;

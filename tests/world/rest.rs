@@ -81,7 +81,7 @@ pub(super) async fn write_to_every_bucket(
             let written =
                 written.unwrap_or_else(|error| panic!("{} takes no writes: {error}", bucket.name));
             let condition = Condition::None;
-            let deletion = Deletion { key, version: written.name, condition };
+            let deletion = Deletion { key, version: written.name, condition, may_govern: false };
             store.delete(&bucket.name, &deletion).await.expect("it was there a moment ago");
         }
     })

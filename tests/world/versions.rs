@@ -287,8 +287,12 @@ impl Client {
             // The newest ones most of the time: those are current.
             count => known[count - 1 - self.prng.index(count.min(3))].1,
         };
-        let deletion =
-            Deletion { key: key.clone(), version: Some(version), condition: Condition::None };
+        let deletion = Deletion {
+            key: key.clone(),
+            version: Some(version),
+            condition: Condition::None,
+            may_govern: false,
+        };
         let (start, answer) = self
             .ask(move |store| async move { store.delete(BUCKETS[KEEPS], &deletion).await })
             .await;
@@ -410,7 +414,12 @@ impl Client {
         let Some(found) = self.list_versions(b"").await else { return false };
         for Listed { key, version, .. } in found {
             let name = Some(version);
-            let deletion = Deletion { key: key.clone(), version: name, condition: Condition::None };
+            let deletion = Deletion {
+                key: key.clone(),
+                version: name,
+                condition: Condition::None,
+                may_govern: false,
+            };
             let (start, answer) = self
                 .ask(move |store| async move { store.delete(BUCKETS[KEEPS], &deletion).await })
                 .await;

@@ -59,6 +59,7 @@ impl Call {
 pub enum Document {
     /// First: what else is set may depend on it.
     Versioning,
+    ObjectLock,
     Policy,
     Tagging,
     Cors,
@@ -68,7 +69,6 @@ pub enum Document {
     Lifecycle,
     Encryption,
     Quota,
-    ObjectLock,
     Replication,
     Targets,
 }

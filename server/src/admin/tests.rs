@@ -48,6 +48,7 @@ fn used() -> Vec<(Bucket, Usage)> {
         versioning: Versioning::Enabled,
         exempt: Exempt::default(),
         quota_bytes,
+        lock: None,
     };
     vec![
         (bucket("full", None), Usage { objects: 3, versions: 5, markers: 2, bytes: 700 }),

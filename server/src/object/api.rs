@@ -3,15 +3,18 @@
 use std::future::Future;
 
 use basalt_engine::checksum::crc64;
-use basalt_engine::record::Etag;
+use basalt_engine::record::{Etag, Protection};
 use basalt_engine::units::{Incarnation, OperationId, VersionId};
 use bytes::Bytes;
 use md5::{Digest, Md5};
 
 use super::bucket::exempt::Exempt;
+use super::bucket::lock::Lock;
 use super::bucket::quota::Quota;
 use super::error::{Result, SourceError};
 pub use super::version::VersionName;
+
+pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// The bytes of a PUT as they arrive, already decoded from any transfer encoding.
 pub trait Source {
@@ -201,6 +204,7 @@ pub struct Bucket {
     pub exempt: Exempt,
     /// What it may have, all versions counted.
     pub quota_bytes: Option<u64>,
+    pub lock: Option<Lock>,
 }
 
 impl Bucket {
@@ -237,12 +241,14 @@ pub struct Deletion {
     /// Removes this version for good.
     pub version: Option<VersionName>,
     pub condition: Condition,
+    /// A retention in governance mode does not keep the version.
+    pub may_govern: bool,
 }
 
 impl Deletion {
     /// The deletion of whatever is current.
     pub fn of(key: Bytes) -> Self {
-        Self { key, version: None, condition: Condition::None }
+        Self { key, version: None, condition: Condition::None, may_govern: false }
     }
 }
 
@@ -269,6 +275,7 @@ pub struct ObjectInfo {
     pub metadata: Metadata,
     pub tags: Tags,
     pub checksums: Vec<Checksum>,
+    pub protection: Protection,
 }
 
 /// A part of an object that was uploaded in parts.
@@ -399,6 +406,7 @@ pub struct NewUpload {
     pub metadata: Metadata,
     pub tags: Tags,
     pub checksum: Option<UploadChecksum>,
+    pub protection: Protection,
 }
 
 /// What a completion states of the whole object; what does not hold fails it.

@@ -11,6 +11,7 @@ pub(super) mod closed;
 pub(super) mod confirmed;
 pub(super) mod exempt;
 pub(super) mod incarnations;
+pub(super) mod lock;
 pub(super) mod quota;
 pub(super) mod setting;
 mod usage;
@@ -34,6 +35,7 @@ use super::key::register::Write;
 use super::list::Range;
 use super::store::Store;
 use exempt::Exempt;
+use lock::Lock;
 
 /// The set that holds the system keyspace.
 pub(crate) const SYSTEM_SET: SetIndex = SetIndex(0);
@@ -41,6 +43,8 @@ pub(super) const NAME_PREFIX: &[u8] = b"bucket/";
 /// A closing or opening that is older than this is finished by whoever meets it.
 const STALE_AFTER: Duration = Duration::from_secs(10);
 const UNFINISHED_MAX: usize = 10_000;
+/// Times that a change begins anew because another came in between.
+const ATTEMPTS: u32 = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
@@ -51,8 +55,8 @@ enum State {
 }
 
 /// What a bucket's record holds: incarnation (u64), created (u64), state (u8), versioning (u8; it may
-/// lack, which is unset). Where there is more to say: what (u8, [`FOLDERS`] and [`QUOTA`]), the quota in bytes
-/// (u64), and the prefixes of keys that are exempt from versioning.
+/// lack, which is unset). Where there is more to say: what (u8, the flags below), the quota in bytes
+/// (u64), the lock, and the prefixes of keys that are exempt from versioning.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Value {
     incarnation: Incarnation,
@@ -61,12 +65,14 @@ struct Value {
     versioning: Versioning,
     exempt: Exempt,
     quota_bytes: Option<u64>,
+    lock: Option<Lock>,
 }
 
 const VALUE_BYTES: usize = 17;
 /// Keys that end in a slash are exempt.
 const FOLDERS: u8 = 1;
 const QUOTA: u8 = 2;
+const LOCK: u8 = 4;
 /// The class of a record that says "closing" of a bucket that is opening. A node of the first release takes a bucket
 /// in a state that it does not know for deleted; this way it leaves it to whoever is at it.
 const OPENING_CLASS: u8 = 1;
@@ -79,11 +85,15 @@ impl Value {
         out.put_u8(if self.state == State::Open { 1 } else { 2 });
         out.put_u8(self.versioning as u8);
         let said = if self.exempt.folders { FOLDERS } else { 0 }
-            | if self.quota_bytes.is_some() { QUOTA } else { 0 };
+            | if self.quota_bytes.is_some() { QUOTA } else { 0 }
+            | if self.lock.is_some() { LOCK } else { 0 };
         if said != 0 || !self.exempt.prefixes.is_empty() {
             out.put_u8(said);
             if let Some(bytes) = self.quota_bytes {
                 out.put_u64_le(bytes);
+            }
+            if let Some(lock) = self.lock {
+                lock.encode_into(&mut out);
             }
             self.exempt.encode_prefixes_into(&mut out);
         }
@@ -98,6 +108,7 @@ impl Value {
             versioning: self.versioning,
             exempt: self.exempt.clone(),
             quota_bytes: self.quota_bytes,
+            lock: self.lock,
         }
     }
 
@@ -121,15 +132,19 @@ impl Value {
         };
         let (incarnation, created_ms) = (Incarnation(word(0)), word(8));
         let (said, mut rest) = rest.split_first().unwrap_or((&0, rest));
-        if said & !(FOLDERS | QUOTA) != 0 {
+        if said & !(FOLDERS | QUOTA | LOCK) != 0 {
             return None;
         }
         let quota_bytes = match said & QUOTA {
             0 => None,
             _ => Some(rest.try_get_u64_le().ok()?),
         };
+        let lock = match said & LOCK {
+            0 => None,
+            _ => Some(Lock::take(&mut rest)?),
+        };
         let exempt = Exempt::decode(said & FOLDERS != 0, rest)?;
-        Some(Self { incarnation, created_ms, state, versioning, exempt, quota_bytes })
+        Some(Self { incarnation, created_ms, state, versioning, exempt, quota_bytes, lock })
     }
 }
 
@@ -183,36 +198,56 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         exempt: Exempt,
     ) -> Result<()> {
         assert!(versioning != Versioning::Unset, "versions that are there cannot be made unseen");
-        self.change_bucket(name, |value| Value { versioning, exempt, ..value }).await
+        self.change_bucket(name, &|value| Value { versioning, exempt: exempt.clone(), ..value })
+            .await
+            .map(drop)
     }
 
     /// How many bytes the bucket may have; `None`: any number. Every write that begins when this has returned
     /// goes by it.
     pub async fn set_quota(&self, name: &str, quota_bytes: Option<u64>) -> Result<()> {
-        self.change_bucket(name, |value| Value { quota_bytes, ..value }).await
+        self.change_bucket(name, &|value| Value { quota_bytes, ..value }).await.map(drop)
     }
 
-    async fn change_bucket(&self, name: &str, change: impl FnOnce(Value) -> Value) -> Result<()> {
-        let (before, value) = self.bucket_value(name).await?;
-        let value = value.ok_or(Error::NoSuchBucket)?;
-        if value.state != State::Open {
-            self.finish_stale(name, &before, value).await?;
-            return Err(Error::Conflict);
+    /// Answers what the change was made to. Tools set several things of one bucket side by side.
+    async fn change_bucket(&self, name: &str, change: &dyn Fn(Value) -> Value) -> Result<Value> {
+        for _ in 0..ATTEMPTS {
+            let (before, value) = self.bucket_value(name).await?;
+            let value = value.ok_or(Error::NoSuchBucket)?;
+            if value.state != State::Open {
+                self.finish_stale(name, &before, value).await?;
+                return Err(Error::Conflict);
+            }
+            let changed = change(value.clone());
+            if changed == value {
+                return Ok(value);
+            }
+            let exempts = changed.exempt != Exempt::default();
+            if changed.lock.is_some() && (exempts || changed.versioning != Versioning::Enabled) {
+                return Err(Error::LockNeedsVersions);
+            }
+            if changed.quota_bytes.is_some() || exempts {
+                self.require_upgraded(SYSTEM_SET, "a quota, or an exemption from versioning,")?;
+            }
+            match self.write_bucket(name, &changed, before.condition(), &before).await {
+                Err(Error::PreconditionFailed) => continue,
+                written => written.map_err(conflict)?,
+            };
+            self.remember_bucket(name, Some(&changed.bucket(name)));
+            return Ok(value);
         }
-        let changed = change(value.clone());
-        if changed == value {
-            return Ok(());
-        }
-        if changed.quota_bytes.is_some() || changed.exempt != Exempt::default() {
-            self.require_upgraded(SYSTEM_SET, "a quota, or an exemption from versioning,")?;
-        }
-        let write = self.write_bucket(name, &changed, before.condition(), &before);
-        write.await.map_err(conflict)?;
-        self.remember_bucket(name, Some(&changed.bucket(name)));
-        Ok(())
+        Err(Error::Conflict)
     }
 
     pub async fn create_bucket(&self, name: &str) -> Result<Bucket> {
+        self.create_bucket_with(name, None).await
+    }
+
+    /// One with a lock keeps versions from its first moment.
+    pub async fn create_bucket_with(&self, name: &str, lock: Option<Lock>) -> Result<Bucket> {
+        if lock.is_some() {
+            self.require_upgraded_for_lock()?;
+        }
         let (before, value) = self.bucket_value(name).await?;
         match value {
             Some(Value { state: State::Open | State::Opening, .. }) => {
@@ -227,8 +262,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         // Never 0 (the system's own), and ordered by nothing: two lives never share one.
         let incarnation = Incarnation(self.runtime().random_u64().max(1));
         let created_ms = self.runtime().wall().0;
-        let (state, versioning, exempt) = (State::Open, Versioning::Unset, Exempt::default());
-        let value = Value { incarnation, created_ms, state, versioning, exempt, quota_bytes: None };
+        let (state, exempt) = (State::Open, Exempt::default());
+        let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unset };
+        let value =
+            Value { incarnation, created_ms, state, versioning, exempt, quota_bytes: None, lock };
         match self.write_bucket(name, &value, Condition::Absent, &before).await {
             Ok(_) => Ok(value.bucket(name)),
             Err(Error::PreconditionFailed) => Err(Error::BucketExists),

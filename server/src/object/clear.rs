@@ -62,7 +62,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let deletion = |entry| match entry {
                 ListedVersion::Version { object, name, .. } if is_meant(&object.key) => {
                     let (version, condition) = (Some(name), Condition::None);
-                    Some(Deletion { key: object.key, version, condition })
+                    Some(Deletion { key: object.key, version, condition, may_govern: false })
                 }
                 _ => None,
             };

@@ -82,7 +82,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         let versioning = bucket.versioning_of(&deletion.key);
         let keeps = keeps_versions(versioning, before.head());
         match deletion.version {
-            Some(name) if keeps => self.remove_version(&key, before, name, &condition).await,
+            Some(name) if keeps => self.remove_version(&key, before, name, deletion).await,
             Some(VersionName::Id { .. } | VersionName::Foreign(_)) => {
                 Ok(Deleted { version: deletion.version, marker: false })
             }
@@ -131,8 +131,9 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         key: &Key,
         before: KeyRead,
         name: VersionName,
-        condition: &Condition,
+        deletion: &Deletion,
     ) -> Result<Deleted> {
+        let (condition, may_govern) = (&deletion.condition, deletion.may_govern);
         let mut read = before;
         for _ in 0..ATTEMPTS {
             let Some(version) = self.version_named(self.place.set, key, &read, name, false).await?
@@ -148,7 +149,10 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             }
             let is_live = version.record.kind().is_live();
             condition.check(Some(&version.record).filter(|_| is_live))?;
-            check_removal(&version.record, self.runtime().wall().0)?;
+            let now_ms = self.runtime().wall().0;
+            let check =
+                move |record: &Record| check_removal(record.annex().protection, may_govern, now_ms);
+            check(&version.record)?;
             let marker = version.record.kind() == Kind::Marker;
             if self.is_current(key, &read, &version).await? {
                 match self.remove_current(key, &read, &version).await {
@@ -160,7 +164,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                     outcome => outcome?,
                 }
             } else {
-                self.end_archived(self.place.set, key, &version).await?;
+                self.end_archived(self.place.set, key, &version, check).await?;
             }
             // The version is gone; what follows only spares others a look.
             let buried = match self.read_key(self.place.set, key).await {

@@ -81,6 +81,8 @@ pub enum Error {
     Transformed { transform: Transform },
     #[error("the version is protected by {by}")]
     Protected { by: &'static str },
+    #[error("a bucket with object lock must have versioning enabled, with no key excluded")]
+    LockNeedsVersions,
     /// What a version was to be given cannot be.
     #[error("{0}")]
     InvalidAnnex(&'static str),

@@ -238,6 +238,7 @@ impl Object {
             version: self.name,
             metadata,
             tags,
+            protection: record.annex().protection,
             checksums: decode_checksums(record.checksums()).unwrap_or_default(),
         }
     }

@@ -41,7 +41,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let looked = self.at_home_to_write(&put.bucket, &put.key, look).await?;
         let (home, bucket, key, before) = looked;
         let versioning = bucket.versioning_of(&put.key);
-        if !annex.is_empty() {
+        if !annex.is_empty() || bucket.lock.is_some() {
             self.require_upgraded(home.place.set, "a version with an annex")?;
             check_annex(&annex, versioning)?;
         }
@@ -54,7 +54,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             Some(layout) => stage::stage(self, &key, operation, layout, body).await?,
             None => stage::stage_nothing(self, body).await?,
         };
-        let fields = Fields { annex, ..self.version_fields(operation, &put, &staged) };
+        let mut fields = Fields { annex, ..self.version_fields(operation, &put, &staged) };
+        if let Some(lock) = bucket.lock {
+            fields.annex.protection = lock.protection(fields.annex.protection, fields.modified_ms);
+        }
         let condition = put.condition;
         let write = Write::staged(key, Record::encode(&fields), condition, &before, staged.copy);
         let write = write.in_bucket(versioning);

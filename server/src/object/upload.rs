@@ -14,7 +14,7 @@ mod shown;
 pub(super) mod upload_list;
 pub(super) mod upload_sweep;
 
-use basalt_engine::record::{Kind, PayloadForm, Record};
+use basalt_engine::record::{Annex, Fields, Kind, PayloadForm, Protection, Record};
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot};
@@ -22,6 +22,7 @@ use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::api::{Algorithm, Condition, StorageClass, UploadChecksum, Versioning};
+use super::bucket::lock::Lock;
 use super::bucket::quota::Quota;
 use super::error::{Error, Result};
 use super::home::Home;
@@ -41,6 +42,8 @@ pub(super) struct Upload {
     pub checksum: Option<UploadChecksum>,
     /// The metadata and tags of the object to be, as its record will hold them.
     pub attributes: Bytes,
+    /// What was asked for the object to be. It stands in the annex of the upload's record, and protects nothing there.
+    pub protection: Protection,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -145,7 +148,7 @@ impl Upload {
             }
             _ => return None,
         };
-        Some(Self { state, class, checksum, attributes })
+        Some(Self { state, class, checksum, attributes, protection: record.annex().protection })
     }
 }
 
@@ -157,6 +160,7 @@ pub(super) struct UploadPlace {
     /// Of the bucket, where a request named it; who only ends uploads makes no versions.
     pub versioning: Versioning,
     pub quota: Quota,
+    pub lock: Lock,
     pub object: Key,
     pub upload: Key,
     /// Parts' keys begin with this.
@@ -171,6 +175,7 @@ impl UploadPlace {
             incarnation,
             versioning: Versioning::Unset,
             quota: Quota { bucket: incarnation, bytes_max: None },
+            lock: Lock::default(),
             object: Key::new(Keyspace::Objects, incarnation, key),
             upload: Key::new(Keyspace::Uploads, incarnation, &name),
             parts: Key::new(Keyspace::Parts, incarnation, &name),
@@ -265,7 +270,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let home = self.home_to_write(bucket, key).await?;
         let names = UploadPlace::new(home.place, found.incarnation, key, id);
         let (versioning, quota) = (found.versioning_of(key), found.quota());
-        Ok((home, UploadPlace { versioning, quota, ..names }))
+        Ok((home, UploadPlace { versioning, quota, lock: found.lock.unwrap_or_default(), ..names }))
     }
 
     pub(super) async fn upload_value(&self, names: &UploadPlace) -> Result<(KeyRead, Upload)> {
@@ -286,13 +291,18 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if upload.is_visible() { Ok(upload) } else { Err(Error::NoSuchUpload) }
     }
 
+    pub(super) fn upload_record(&self, upload: &Upload) -> Record {
+        let annex = Annex { protection: upload.protection, ..Annex::default() };
+        Record::encode(&Fields { annex, ..self.system_record(upload.encode()).fields() })
+    }
+
     pub(super) async fn write_upload(
         &self,
         names: &UploadPlace,
         before: &KeyRead,
         upload: &Upload,
     ) -> Result<()> {
-        let record = self.system_record(upload.encode());
+        let record = self.upload_record(upload);
         let condition = before.condition();
         let write = Write::staged(names.upload.clone(), record, condition, before, None);
         let manifest = match &upload.state {

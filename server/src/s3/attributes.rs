@@ -344,6 +344,7 @@ mod tests {
 
     fn object(size: u64) -> ObjectInfo {
         ObjectInfo {
+            protection: Default::default(),
             operation: OperationId(1),
             size,
             etag: Etag { md5: [0xab; 16], parts: 0 },

@@ -17,7 +17,7 @@ use super::request::{OWNER_ID, OWNER_NAME, Request};
 use super::tagging::{self, BUCKET_TAGS, kept_of_bucket};
 use super::watch::Watch;
 use super::xml::{self, Writer};
-use super::{Server, date};
+use super::{Server, date, lock};
 use crate::events::{Kind, Version};
 use crate::object::{Bucket, Error, Tags, Versioning};
 use crate::policy::Action;
@@ -94,10 +94,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<Answer<M, R>, Failure> {
         let Admitted { mut asker, payload } = admitted;
         asker.check_hope()?;
-        let wants_lock = request.header("x-amz-bucket-object-lock-enabled");
-        if wants_lock.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-            return Err(Failure::not_implemented("A bucket with object lock"));
-        }
+        let lock = lock::words::of_new_bucket(&request.headers)?;
         let ownership = request.header("x-amz-object-ownership").map(|name| {
             Ownership::of_name(name).ok_or_else(|| {
                 let text = format!("Invalid x-amz-object-ownership header: {name}");
@@ -119,11 +116,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if !tags.is_empty() {
             self.check(&asker, &Need::of_bucket(Action::PutBucketTagging, name)).await?;
         }
+        if lock.is_some() {
+            for action in [Action::PutBucketObjectLockConfiguration, Action::PutBucketVersioning] {
+                self.check(&asker, &Need::of_bucket(action, name)).await?;
+            }
+        }
         self.check_location(location.as_deref())?;
         if ownership == Some(Ownership::BucketOwnerEnforced) && gives_to_others(&request.headers) {
             return Err(Failure::of(Code::InvalidBucketAcl));
         }
-        if let Err(error) = self.store().create_bucket(name).await {
+        if let Err(error) = self.store().create_bucket_with(name, lock).await {
             // To whom a bucket is nothing, it is somebody else's.
             let is_others = error == Error::BucketExists && !self.may_see(&mut asker, name).await?;
             return Err(if is_others {
@@ -206,7 +208,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let name = request.bucket();
         let removed = |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
         let deleted = match is_forced(&request.headers)? {
-            true => self.store().delete_bucket_whole(name, &removed).await,
+            true => {
+                self.refuse_force(name, Code::MethodNotAllowed).await?;
+                self.store().delete_bucket_whole(name, &removed).await
+            }
             false => self.store().delete_bucket(name).await,
         };
         match deleted {

@@ -26,24 +26,24 @@ use md5::{Digest, Md5};
 use super::testing::world::{Response, World};
 
 /// What Content-MD5 says of a body.
-fn content_md5(body: &[u8]) -> String {
+pub(super) fn content_md5(body: &[u8]) -> String {
     BASE64.encode(Md5::digest(body))
 }
 
 /// Begins an upload and answers its id.
-fn begin(world: &World, key: &str, headers: &[(&str, &str)]) -> String {
+pub(super) fn begin(world: &World, key: &str, headers: &[(&str, &str)]) -> String {
     let begun = world.ask("POST", &format!("/bucket/{key}?uploads"), headers, b"");
     assert_eq!(begun.status, 200, "{begun:?}");
     begun.element("UploadId").to_owned()
 }
 
-fn put_part(world: &World, key: &str, id: &str, number: u32, data: &[u8]) -> Response {
+pub(super) fn put_part(world: &World, key: &str, id: &str, number: u32, data: &[u8]) -> Response {
     let target = format!("/bucket/{key}?partNumber={number}&uploadId={id}");
     world.ask("PUT", &target, &[], data)
 }
 
 /// Completes an upload of these parts, each a number and an ETag.
-fn complete(world: &World, key: &str, id: &str, parts: &[(u32, &str)]) -> Response {
+pub(super) fn complete(world: &World, key: &str, id: &str, parts: &[(u32, &str)]) -> Response {
     let part = |(number, etag): &(u32, &str)| {
         format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
     };

@@ -50,6 +50,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let class = attributes::storage_class(headers)?;
         let condition = attributes::write_condition(headers)?;
         let algorithm = checksum::algorithm_of_copy(headers)?;
+        let annex = self.annex_asked(request.bucket(), headers).await?;
         let is_same = origin.bucket == request.bucket() && origin.key == *request.key();
         let (info, body) = self.open(&authorized, origin, headers, None).await?;
         if !replaces_tags && !info.tags.is_empty() {
@@ -81,7 +82,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         let kept = algorithm.or(info.checksums.first().map(|checksum| checksum.algorithm));
         let mut copied = Copied::new(body, kept.unwrap_or(Algorithm::DEFAULT));
-        let written = self.store().put(put, &mut copied).await;
+        let written = self.store().put_annexed(put, annex, &mut copied).await;
         let written = written.map_err(|error| copied.cause(error))?;
         self.announce(request, Kind::Copy, || {
             Version::written(&written, metadata().unwrap_or_default())

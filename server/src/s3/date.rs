@@ -5,7 +5,7 @@
 //! is shown as its nearest bound.
 
 use time::format_description::BorrowedFormatItem;
-use time::format_description::well_known::Rfc2822;
+use time::format_description::well_known::{Rfc2822, Rfc3339};
 use time::macros::format_description;
 use time::parsing::Parsed;
 use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
@@ -54,6 +54,12 @@ pub(crate) fn precise(ms: u64) -> String {
 /// `20130524T000000Z`
 pub(super) fn compact(ms: u64) -> String {
     moment(ms).format(COMPACT).expect("every field is there")
+}
+
+/// The milliseconds that `2013-05-24T00:00:00Z` names, with any fraction and offset.
+pub(super) fn parse_iso(text: &str) -> Option<u64> {
+    let nanos = OffsetDateTime::parse(text.trim(), &Rfc3339).ok()?.unix_timestamp_nanos();
+    u64::try_from(nanos / 1_000_000).ok()
 }
 
 /// The seconds that an HTTP date names, if `text` is one in any of the three forms.

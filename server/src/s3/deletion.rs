@@ -75,6 +75,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 self.inner.runtime.sleep(Duration::ZERO).await;
             }
             entry.allow(self.check_entry(&asker, request.bucket(), entry).await);
+            if let Ok(deletion) = &mut entry.deletion {
+                let version = entry.version.as_deref();
+                deletion.may_govern =
+                    self.may_govern(request, &asker, &deletion.key, version).await;
+            }
         }
         let outcomes = self.delete_entries(request, &deletions.entries).await?;
         Ok(answer::xml(deletions.answer(&outcomes)))
@@ -172,7 +177,12 @@ impl Entry {
             Some("*") => Condition::Present,
             Some(etag) => Condition::Matches(unquoted(etag).to_owned()),
         };
-        Ok(Deletion { key: Bytes::copy_from_slice(key.as_bytes()), version, condition })
+        Ok(Deletion {
+            key: Bytes::copy_from_slice(key.as_bytes()),
+            version,
+            condition,
+            may_govern: false,
+        })
     }
 
     fn is_unconditional(&self) -> bool {

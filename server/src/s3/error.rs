@@ -153,6 +153,7 @@ codes! {
     InvalidArgument = 400 "InvalidArgument",
     InvalidBucketAcl = 400 "InvalidBucketAclWithObjectOwnership",
     InvalidBucketName = 400 "InvalidBucketName",
+    InvalidBucketState = 409 "InvalidBucketState",
     InvalidDigest = 400 "InvalidDigest",
     InvalidLocationConstraint = 400 "InvalidLocationConstraint",
     InvalidParameterValue = 400 "InvalidParameterValue",
@@ -162,6 +163,7 @@ codes! {
     InvalidRedirectLocation = 400 "InvalidRedirectLocation",
     InvalidRange = 416 "InvalidRange",
     InvalidRequest = 400 "InvalidRequest",
+    InvalidRetentionPeriod = 400 "InvalidRetentionPeriod",
     InvalidTag = 400 "InvalidTag",
     InvalidStorageClass = 400 "InvalidStorageClass",
     InvalidToken = 400 "InvalidToken",
@@ -182,6 +184,7 @@ codes! {
     NoSuchCorsConfiguration = 404 "NoSuchCORSConfiguration",
     NoSuchKey = 404 "NoSuchKey",
     NoSuchLifecycleConfiguration = 404 "NoSuchLifecycleConfiguration",
+    NoSuchObjectLockConfiguration = 404 "NoSuchObjectLockConfiguration",
     NoSuchPublicAccessBlock = 404 "NoSuchPublicAccessBlockConfiguration",
     NoSuchTagSet = 404 "NoSuchTagSet",
     NoSuchUpload = 404 "NoSuchUpload",
@@ -301,7 +304,13 @@ impl From<object::Error> for Failure {
             }
             E::NotUpgraded { .. } => with_text(Code::ServiceUnavailable),
             E::Transformed { .. } => with_text(Code::NotImplemented),
-            E::Protected { .. } => with_text(Code::AccessDenied),
+            // `mc` knows it by this text.
+            E::Protected { .. } => Failure::told(
+                Code::AccessDenied,
+                "Object is WORM protected and cannot be overwritten",
+                sentence(&error.to_string()),
+            ),
+            E::LockNeedsVersions => with_text(Code::InvalidBucketState),
             E::InvalidAnnex(_) => with_text(Code::InvalidRequest),
             E::Full { .. } => with_text(Code::StorageFull),
             E::Unknown { is_full, .. } => Failure::new(

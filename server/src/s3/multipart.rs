@@ -36,6 +36,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             metadata: attributes::metadata(headers)?,
             tags: tagging::of_headers(headers)?,
             checksum: sum,
+            protection: self.annex_asked(request.bucket(), headers).await?.protection,
         };
         let (bucket, key) = (request.bucket(), request.key());
         let id = self.store().create_upload(bucket, key, new).await?;

@@ -42,13 +42,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             tags: tagging::of_headers(&request.headers)?,
             condition: attributes::write_condition(&request.headers)?,
         };
+        let annex = self.annex_asked(&put.bucket, &request.headers).await?;
         let mut body = RequestBody::new(body, watch, expected);
         let written = match is_open {
             true => {
                 self.check_prospect(&put).await?;
-                self.store().put_in_pieces(put, &mut body).await?
+                self.store().put_in_pieces(put, annex.protection, &mut body).await?
             }
-            false => self.store().put(put, &mut body).await?,
+            false => self.store().put_annexed(put, annex, &mut body).await?,
         };
         self.announce(request, Kind::Put, || {
             Version::written(&written, attributes::metadata(&request.headers).unwrap_or_default())
@@ -87,7 +88,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(super) async fn delete_object(
         &self,
         request: &Request,
-        _authorized: Authorized,
+        authorized: Authorized,
     ) -> Result<Answer<M, R>, Failure> {
         if is_forced(&request.headers)? {
             let is_of_one =
@@ -98,6 +99,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 let text = "x-minio-force-delete removes every version: it goes with no versionId and no condition.";
                 return Err(Failure::new(Code::InvalidRequest, text));
             }
+            self.refuse_force(request.bucket(), Code::InvalidArgument).await?;
             let removed =
                 |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
             self.store().delete_folder(request.bucket(), request.key(), &removed).await?;
@@ -105,7 +107,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         let condition = attributes::delete_condition(&request.headers)?;
         let version = version_asked(request)?;
-        let deletion = Deletion { key: request.key().clone(), version, condition };
+        let (key, named) = (request.key().clone(), request.parameter("versionId"));
+        let may_govern = self.may_govern(request, &authorized.asker(), &key, named).await;
+        let deletion = Deletion { key, version, condition, may_govern };
         let deleted = match self.store().delete(request.bucket(), &deletion).await {
             Ok(deleted) => {
                 self.announce_deletion(request, &deletion, deleted);

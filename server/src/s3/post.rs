@@ -91,6 +91,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.throttle(flight)?;
         self.learn_rules(&mut occasion, bucket).await?;
         self.check_acl(bucket, &headers).await?;
+        let annex = self.annex_asked(bucket, &headers).await?;
         file.begin(watch).await?;
         if let Some(policy) = &policy {
             policy.check_length(file.size())?;
@@ -107,7 +108,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             condition: Condition::None,
         };
         let mut source = RequestBody::new(&mut file, watch, expected);
-        let written = self.store().put(put, &mut source).await;
+        let written = self.store().put_annexed(put, annex, &mut source).await;
         drop(source);
         match (written, file.fault()) {
             (Ok(written), _) => {

@@ -82,6 +82,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
             let sent = sent?;
             let mut answer = asked.head_of_answer(&info, &parts, sent)?;
+            self.tell_protection(&mut answer, request, &authorized, info.protection).await;
             let Some(body) = body else {
                 assert_eq!(sent.length(&info), 0, "bytes were selected, and none are sent");
                 if sent != Sent::NotModified {
@@ -155,7 +156,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
         let sent = asked.select(&info, &parts)?;
-        let answer = asked.head_of_answer(&info, &parts, sent)?;
+        let mut answer = asked.head_of_answer(&info, &parts, sent)?;
+        self.tell_protection(&mut answer, request, &authorized, info.protection).await;
         if sent != Sent::NotModified {
             self.announce(request, Kind::Head, || Version::read(&info));
         }

@@ -16,6 +16,7 @@ use http_body::Body;
 
 use super::answer::{self, Answer, AnswerBody};
 use super::auth::{Admitted, Arrival, Authorized, Head, Needs};
+use super::body::document;
 use super::error::{Code, Failure};
 use super::events::{Occasion, Signed};
 use super::incoming::Incoming;
@@ -301,6 +302,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Operation::DeleteObjects => self.delete_objects(request, admitted, body, watch).await,
             Operation::PutObjectTags => self.put_object_tags(request, admitted, body, watch).await,
             Operation::PutTarball => self.put_tarball(request, admitted, body, watch).await,
+            Operation::PutRetention | Operation::PutLegalHold => {
+                admitted.asker.check_hope()?;
+                let document = document(request, admitted.payload, body, watch).await?;
+                Box::pin(self.put_protection(request, admitted.asker, &document)).await
+            }
             other => unreachable!("{other:?} is decided about by its head"),
         }
     }
@@ -345,6 +351,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Operation::PutBucketVersioning => {
                 self.put_bucket_versioning(request, authorized, body, watch).await
             }
+            Operation::GetLock => self.get_lock(request, authorized).await,
+            Operation::PutLock => {
+                self.put_lock(request, &document(request, authorized, body, watch).await?).await
+            }
+            Operation::GetRetention | Operation::GetLegalHold => {
+                self.get_protection(request, authorized).await
+            }
             Operation::GetBucketPolicy => self.get_bucket_policy(request, authorized).await,
             Operation::PutBucketPolicy => {
                 self.put_bucket_policy(request, authorized, body, watch).await
@@ -374,6 +387,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             | Operation::CreateBucket
             | Operation::DeleteObjects
             | Operation::PutObjectTags
+            | Operation::PutRetention
+            | Operation::PutLegalHold
             | Operation::PutTarball => {
                 unreachable!("{:?} is decided about by its content", request.operation)
             }

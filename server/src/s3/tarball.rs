@@ -16,6 +16,7 @@ mod writers;
 use std::cell::Cell;
 use std::rc::Rc;
 
+use basalt_engine::record::Annex;
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -27,6 +28,7 @@ use super::answer::{self, Answer};
 use super::auth::{Admitted, Asker, putting};
 use super::body::{Checksums, Expected, RequestBody};
 use super::error::{Code, Failure};
+use super::lock::words::Asked;
 use super::object::{check_size, checked_size, set_checksum_type, set_checksums};
 use super::operation::refuse_headers;
 use super::request::{Request, check_key};
@@ -63,9 +65,10 @@ struct Plan<'a> {
     prefix: String,
     without_folders: bool,
     goes_on: bool,
-    /// Metadata and storage class, but where an entry says otherwise.
+    /// Metadata, storage class and protection, but where an entry says otherwise.
     headers: HeaderMap,
     tags: Tags,
+    annex: Annex,
 }
 
 /// Whether a PUT with these headers is of a tarball that is to be unpacked.
@@ -105,7 +108,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<Answer<M, R>, Failure> {
         let Admitted { asker, payload } = admitted;
         asker.check_hope()?;
-        let plan = Plan::of(request)?;
+        let annex = self.annex_asked(request.bucket(), &request.headers).await?;
+        let plan = Plan::of(request, annex)?;
         self.check_acl(plan.bucket, &request.headers).await?;
         let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
         checked_size(&expected)?;
@@ -175,7 +179,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let what = (Kind::Put, plan.bucket, &key[..]);
         let metadata =
             if self.is_wanted(occasion, what) { put.metadata.clone() } else { Vec::new() };
-        let written = self.store().put(put, content).await?;
+        let written = self.store().put_annexed(put, plan.annex.clone(), content).await?;
         self.announce_of((occasion, headers), what, || Version::written(&written, metadata));
         Ok(())
     }
@@ -193,7 +197,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let Some(key) = plan.key(entry)? else { return Ok(None) };
         check_size(entry.size)?;
         let headers = plan.headers(entry)?;
-        for need in putting(plan.bucket, key.as_bytes(), !plan.tags.is_empty()) {
+        for need in putting(plan.bucket, key.as_bytes(), !plan.tags.is_empty(), &headers) {
             self.check(asker, &need).await?;
         }
         Ok(Some(Put {
@@ -209,7 +213,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 }
 
 impl<'a> Plan<'a> {
-    fn of(request: &'a Request) -> Result<Self, Failure> {
+    fn of(request: &'a Request, annex: Annex) -> Result<Self, Failure> {
         let headers = &request.headers;
         if attributes::write_condition(headers)? != Condition::None {
             return Err(Failure::not_implemented(
@@ -235,7 +239,9 @@ impl<'a> Plan<'a> {
         let is_theirs = |name: &str| {
             let is_asking =
                 ASKING.contains(&name) || OPTIONS.iter().any(|one| name.starts_with(one));
-            (name.starts_with("x-amz-meta-") && !is_asking) || name == "x-amz-storage-class"
+            (name.starts_with("x-amz-meta-") && !is_asking)
+                || name == "x-amz-storage-class"
+                || name.starts_with("x-amz-object-lock-")
         };
         let theirs = headers.iter().filter(|(name, _)| is_theirs(name.as_str()));
         Ok(Self {
@@ -246,6 +252,7 @@ impl<'a> Plan<'a> {
             goes_on: is_set("ignore-errors"),
             headers: theirs.map(|(name, value)| (name.clone(), value.clone())).collect(),
             tags: tagging::of_headers(headers)?,
+            annex,
         })
     }
 
@@ -272,6 +279,9 @@ impl<'a> Plan<'a> {
     fn headers(&self, entry: &Entry) -> Result<HeaderMap, Failure> {
         let own = &entry.records.headers;
         refuse_headers(own)?;
+        if Asked::of(own)? != Asked::default() {
+            return Err(Failure::not_implemented("A tarball's entry with a protection of its own"));
+        }
         if own.contains_key("x-amz-tagging") || entry.records.names_version {
             let text = "A tarball's entry with tags, or with the id of its version,";
             return Err(Failure::not_implemented(text));

@@ -97,12 +97,7 @@ fn nothing_set(unset: Unset, id: Option<&str>) -> Result<String, Failure> {
             return Ok(one("RequestPaymentConfiguration", "Payer", "BucketOwner"));
         }
         Unset::Encryption => Code::ServerSideEncryptionConfigurationNotFound,
-        Unset::Lock => {
-            let text = "Bucket is missing Object Lock Configuration";
-            return Err(Failure::new(Code::InvalidRequest, text));
-        }
         Unset::Lifecycle => Code::NoSuchLifecycleConfiguration,
-        Unset::ObjectLock => Code::ObjectLockConfigurationNotFound,
         Unset::Replication => Code::ReplicationConfigurationNotFound,
         Unset::Website => Code::NoSuchWebsiteConfiguration,
     };

@@ -142,7 +142,24 @@ impl Element {
     pub(super) fn child_text(&self, name: &str) -> Option<&str> {
         self.child(name).map(|child| child.text.as_str())
     }
-    /// Fails unless every child is one of `known`, and none that `known` marks single is repeated.
+    /// As [`Self::child_text`], and fails where the child holds elements.
+    pub(super) fn leaf(&self, name: &str) -> Result<Option<&str>, Failure> {
+        self.child(name).map(|child| child.allow(&[]).map(|()| child.text.as_str())).transpose()
+    }
+    /// Fails unless it holds nothing but children: each of `once` at most once, and any of `repeated`.
+    pub(super) fn allow_only(&self, once: &[&str], repeated: &[&str]) -> Result<(), Failure> {
+        if !self.text.trim().is_empty() {
+            return Err(malformed(&format!("text in {}", self.name)));
+        }
+        match once.iter().find(|name| self.all(name).count() > 1) {
+            Some(name) => Err(malformed(&format!("more than one {name} in {}", self.name))),
+            None => self.allow(&[once, repeated].concat()),
+        }
+    }
+    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &Element> {
+        self.children.iter().filter(move |child| child.name == name)
+    }
+    /// Fails unless every child is one of `known`.
     pub(super) fn allow(&self, known: &[&str]) -> Result<(), Failure> {
         match self.children.iter().find(|child| !known.contains(&child.name.as_str())) {
             Some(child) => Err(malformed(&format!("{} in {}", child.name, self.name))),

@@ -164,6 +164,7 @@ fn buckets_are_told_of_by_what_they_have() {
         versioning: Versioning::Enabled,
         exempt: Exempt::default(),
         quota_bytes: Some(9),
+        lock: None,
     };
     let used = [(bucket, Usage { objects: 3, versions: 5, markers: 2, bytes: 7 })];
     let mut text = Text::default();

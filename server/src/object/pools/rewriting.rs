@@ -130,7 +130,13 @@ impl<M: Mailbox, R: Runtime> Rewriting<'_, M, R> {
             return Ok(());
         }
         let class = StorageClass::from_stored(self.record.class());
-        let upload = Upload { state: State::Open, class, checksum: None, attributes: Bytes::new() };
+        let upload = Upload {
+            state: State::Open,
+            class,
+            checksum: None,
+            attributes: Bytes::new(),
+            protection: Default::default(),
+        };
         let record = store.system_record(upload.encode());
         let write = Write::staged(names.upload.clone(), record, Condition::Absent, &before, None);
         match store.write_key(set, write).await {

@@ -64,8 +64,12 @@ fn a_later_move_does_not_bring_back_what_is_purged_and_still_sealed() {
     world.simulation.block_on(&world.runtime, async move {
         let (first, key) = about_to_move(&store, Kind::Data).await;
         store.move_logs(&first, drop).await.unwrap();
-        let deletion =
-            Deletion { key: key.name_bytes(), version: None, condition: Condition::None };
+        let deletion = Deletion {
+            key: key.name_bytes(),
+            version: None,
+            condition: Condition::None,
+            may_govern: false,
+        };
         store.delete("bucket", &deletion).await.unwrap();
         store.settle_key(first.to, &key).await.unwrap();
         let slot = store.read_key_here(first.to, &key).await.unwrap().head().unwrap().0;

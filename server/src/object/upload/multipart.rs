@@ -9,7 +9,9 @@
 
 use std::collections::BTreeSet;
 
-use basalt_engine::record::{Etag, Fields, Kind, Layout, PAYLOADS_INLINE_MAX, PayloadForm, Record};
+use basalt_engine::record::{
+    Annex, Etag, Fields, Kind, Layout, PAYLOADS_INLINE_MAX, PayloadForm, Record,
+};
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{Key, OperationId, PayloadId, Slot, VersionId};
@@ -64,13 +66,18 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let id = new_id(self.runtime().wall().0, self.runtime().random_u128());
         let (store, names) = self.upload_place(bucket, key, id).await?;
         let attributes = encode_metadata(&new.metadata, &new.tags);
-        let (class, checksum) = (new.class, new.checksum);
+        let NewUpload { class, checksum, protection, .. } = new;
         let absent = store.read_key(names.place.set, &names.upload).await?;
         if checksum.is_some_and(|checksum| checksum.algorithm > Algorithm::Sha256) {
             store.require_upgraded(names.place.set, "an upload with that checksum")?;
         }
-        let upload = Upload { state: State::Open, class, checksum, attributes };
-        let record = store.system_record(upload.encode());
+        store.admit_annex(
+            names.place.set,
+            &Annex { protection, ..Annex::default() },
+            names.versioning,
+        )?;
+        let upload = Upload { state: State::Open, class, checksum, attributes, protection };
+        let record = store.upload_record(&upload);
         let write = Write::staged(names.upload, record, Condition::Absent, &absent, None);
         store.write_key(names.place.set, write).await?;
         Ok(id_text(id))
@@ -477,6 +484,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             None => encode_checksums(&checksums),
             Some(table) => encode_checksums_and_parts(&checksums, &table),
         };
+        let modified_ms = self.runtime().wall().0;
+        let protection = names.lock.protection(upload.protection, modified_ms);
+        let annex = Annex { protection, ..Annex::default() };
+        self.admit_annex(names.place.set, &annex, names.versioning)?;
         Ok(Record::encode(&Fields {
             operation,
             version: VersionId(operation.0),
@@ -484,14 +495,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             class: upload.class as u8,
             incarnation: names.incarnation,
             lineage: None,
-            modified_ms: self.runtime().wall().0,
+            modified_ms,
             size,
             etag,
             form,
             payloads,
             checksums,
             metadata: upload.attributes.clone(),
-            annex: Default::default(),
+            annex,
         }))
     }
 

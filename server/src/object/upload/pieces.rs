@@ -9,6 +9,7 @@
 //! end: nobody who has begun waits for more of it. Room for the way to the drives is waited for while it is held,
 //! and never the other way round.
 
+use basalt_engine::record::{Annex, Protection};
 use basalt_engine::seam::Runtime;
 use basalt_engine::unfinished::Unfinished;
 use basalt_net::mailbox::Mailbox;
@@ -25,14 +26,20 @@ const PIECE_BYTES: usize = 8 << 20;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// As [`Self::put`], of a body that may have up to `put.size` bytes.
-    pub async fn put_in_pieces(&self, put: Put, body: &mut impl Source) -> Result<Written> {
-        self.put_in_pieces_of(PIECE_BYTES, put, body).await
+    pub async fn put_in_pieces(
+        &self,
+        put: Put,
+        protection: Protection,
+        body: &mut impl Source,
+    ) -> Result<Written> {
+        self.put_in_pieces_of(PIECE_BYTES, put, protection, body).await
     }
 
     async fn put_in_pieces_of(
         &self,
         piece_bytes: usize,
         put: Put,
+        protection: Protection,
         body: &mut impl Source,
     ) -> Result<Written> {
         let mut pieces = Pieces::of(piece_bytes, put.size, body);
@@ -41,11 +48,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let mut piece = pieces.next().await?;
         if pieces.has_ended {
             let put = Put { size: pieces.taken, ..put };
-            return self.put(put, &mut Gathered { bytes: Whole::new(piece), body }).await;
+            let annex = Annex { protection, ..Annex::default() };
+            return self
+                .put_annexed(put, annex, &mut Gathered { bytes: Whole::new(piece), body })
+                .await;
         }
 
         let Put { bucket, key, class, metadata, tags, condition, .. } = put;
-        let new = NewUpload { class, metadata, tags, checksum: None };
+        let new = NewUpload { class, metadata, tags, checksum: None, protection };
         let id = self.create_upload(&bucket, &key, new).await?;
         let unfinished = Unfinished::new(|| self.abort_in_background(&bucket, &key, &id));
         let mut hash = self.hashing().begin();
@@ -198,7 +208,9 @@ mod tests {
             world.simulation.block_on(&world.runtime, async move {
                 store.create_bucket("bucket").await.expect("all is well");
                 let mut body = Whole::new(data.clone());
-                let written = store.put_in_pieces_of(PIECE, put(length), &mut body).await;
+                let written = store
+                    .put_in_pieces_of(PIECE, put(length), Protection::default(), &mut body)
+                    .await;
                 let written = written.expect("all is well");
                 assert_eq!((written.etag.md5, written.etag.parts), (Sums::of(&data).md5, 0));
                 assert_eq!(written.size, length as u64);
@@ -230,7 +242,9 @@ mod tests {
             store.create_bucket("bucket").await.expect("all is well");
             for (length, bytes_max) in [(PIECE, PIECE - 1), (3 * PIECE, 3 * PIECE - 1)] {
                 let mut body = Whole::new(bytes(length));
-                let refused = store.put_in_pieces_of(PIECE, put(bytes_max), &mut body).await;
+                let refused = store
+                    .put_in_pieces_of(PIECE, put(bytes_max), Protection::default(), &mut body)
+                    .await;
                 let bytes_max = bytes_max as u64;
                 assert_eq!(refused, Err(SourceError::TooLarge { bytes_max }.into()));
                 store.runtime().sleep(Duration::from_secs(1)).await;

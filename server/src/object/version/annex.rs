@@ -42,22 +42,23 @@ fn name_of(id: GivenId) -> Result<VersionName> {
     name.ok_or(Error::InvalidAnnex("the given id is neither a UUID, nor a ULID, nor one of S3"))
 }
 
-/// Fails while the version is protected.
-pub(in crate::object) fn check_removal(record: &Record, now_ms: u64) -> Result<()> {
-    match record.annex().protection {
-        Protection { is_held: true, .. } => Err(HELD),
-        Protection { retention: Some(retention), .. } if now_ms < retention.until_ms => {
-            Err(RETAINED)
-        }
-        _ => Ok(()),
+/// Fails while the version is protected. A retention in governance mode is nothing to who `may_govern`.
+pub(in crate::object) fn check_removal(
+    protection: Protection,
+    may_govern: bool,
+    now_ms: u64,
+) -> Result<()> {
+    match protection.is_held {
+        true => Err(HELD),
+        false => check_change(protection, Protection::default(), may_govern, now_ms),
     }
 }
 
-/// Fails where a retention that binds would become shorter or less strict.
+/// Fails where a retention that binds would become shorter, or of another mode.
 fn check_change(from: Protection, to: Protection, may_govern: bool, now_ms: u64) -> Result<()> {
     let Some(from) = from.retention.filter(|from| now_ms < from.until_ms) else { return Ok(()) };
     let is_kept =
-        to.retention.is_some_and(|to| to.until_ms >= from.until_ms && to.mode >= from.mode);
+        to.retention.is_some_and(|to| to.until_ms >= from.until_ms && to.mode == from.mode);
     if is_kept || (may_govern && from.mode == RetentionMode::Governance) {
         Ok(())
     } else {
@@ -66,6 +67,19 @@ fn check_change(from: Protection, to: Protection, may_govern: bool, now_ms: u64)
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
+    /// Fails unless the set may have a version with that annex which is written under that versioning.
+    pub(in crate::object) fn admit_annex(
+        &self,
+        set: SetIndex,
+        annex: &Annex,
+        versioning: Versioning,
+    ) -> Result<()> {
+        if !annex.is_empty() {
+            self.require_upgraded(set, "a version with an annex")?;
+        }
+        check_annex(annex, versioning)
+    }
+
     /// The annex of the key's object, or of that version of it.
     pub async fn annex(
         &self,

@@ -18,7 +18,6 @@ use basalt_net::reader::Head;
 use basalt_net::update::Wish;
 use bytes::Bytes;
 
-use super::annex::check_removal;
 use super::{
     Removal, VersionName, Which, archive_slot, archived_in, archives_of, generation_of,
     has_given_ids, is_null, must_be_kept,
@@ -432,20 +431,21 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.write_after(set, &archive, self.tombstone(), read.found().clone(), wish).await
     }
 
-    /// Ends a version in its archive, if it is alive there as it was read. Fails where it is protected by then.
+    /// Ends a version in its archive, if it is alive there as it was read. Fails where `check` does by then.
     pub(in crate::object) async fn end_archived(
         &self,
         set: SetIndex,
         key: &Key,
         version: &Version,
+        check: impl Fn(&Record) -> Result<()> + 'static,
     ) -> Result<()> {
         let read = version.archived.as_ref().expect("the version is archived");
         let (at, _) = read.head().expect("it was read there");
         // The record that the tombstone would follow counts, not the one that was read.
-        let (now_ms, refusal) = (self.runtime().wall().0, Rc::new(RefCell::new(Ok(()))));
+        let refusal = Rc::new(RefCell::new(Ok(())));
         let refused = Rc::clone(&refusal);
         let may_end = move |record: &Record| {
-            *refused.borrow_mut() = check_removal(record, now_ms);
+            *refused.borrow_mut() = check(record);
             refused.borrow().is_ok()
         };
         self.end_if(set, &version.key(key.clone()), read, *at, may_end).await?;

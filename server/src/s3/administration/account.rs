@@ -53,7 +53,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 "details": {
                     "versioning": bucket.versioning == Versioning::Enabled,
                     "versioningSuspended": bucket.versioning == Versioning::Suspended,
-                    "locking": false,
+                    "locking": bucket.lock.is_some(),
                     "replication": false,
                     "tags": null,
                     "quota": bucket.quota_bytes.map(|_| {

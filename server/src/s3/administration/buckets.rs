@@ -19,6 +19,7 @@ use crate::s3::bucket_policy::POLICY;
 use crate::s3::configuration::Configuration;
 use crate::s3::error::Failure;
 use crate::s3::events::Occasion;
+use crate::s3::lock::words::lock_document;
 use crate::s3::request::check_bucket_name;
 use crate::s3::tagging::BUCKET_TAGS;
 use crate::s3::{Server, versioning, xml};
@@ -85,6 +86,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if bucket.versioning != Versioning::Unset {
             let text = versioning::configuration(bucket);
             documents.push((path(Document::Versioning), text.into_bytes()));
+        }
+        if let Some(lock) = bucket.lock {
+            documents.push((path(Document::ObjectLock), lock_document(lock).into_bytes()));
         }
         if bucket.quota_bytes.is_some() {
             documents.push((path(Document::Quota), quota::document(bucket.quota_bytes)));
@@ -176,7 +180,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Document::Lifecycle => lacks("Lifecycle of objects"),
             Document::Encryption => lacks("Encryption by the server"),
             Document::Quota => Ok(self.store().set_quota(bucket, quota::parse(&text)?).await?),
-            Document::ObjectLock => lacks("Object lock"),
+            Document::ObjectLock => self.import_lock(bucket, &text).await,
             // MinIO writes it of every bucket, and in XML whatever its name says.
             Document::Targets
                 if xml::parse(&text, "BucketTargets").is_ok_and(|all| all.children.is_empty()) =>

@@ -25,6 +25,7 @@ use crate::policy::{
 use crate::s3::Server;
 use crate::s3::bucket_policy::POLICY;
 use crate::s3::error::{Code, Failure};
+use crate::s3::lock::words::Asked;
 use crate::s3::operation::Operation;
 use crate::s3::request::Request;
 use crate::s3::versioning::parse_name;
@@ -107,6 +108,10 @@ impl Asker {
     /// Makes facts known that stand in the body.
     pub(in crate::s3) fn add_tags(&mut self, tags: &Tags) {
         facts::add_tags(&mut self.facts, tags);
+    }
+
+    pub(in crate::s3) fn add_protection(&mut self, asked: Asked, now_ms: u64) {
+        facts::add_protection(&mut self.facts, asked, now_ms);
     }
 
     pub(in crate::s3) fn set_location(&mut self, location: &str) {
@@ -280,7 +285,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             refuse_overrides(request)?;
         }
         if !asker.is_root() {
-            facts::add_request(&mut asker.facts, request)?;
+            facts::add_request(&mut asker.facts, request, arrival.now_ms)?;
             // A bucket that is to be created has no say in it.
             let named = request.target.bucket.as_deref();
             let named = named.filter(|_| request.operation != Operation::CreateBucket);
@@ -306,9 +311,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if !asker.is_root() {
             facts::add_headers(&mut asker.facts, headers)?;
             facts::add_tags(&mut asker.facts, tags);
+            asker.add_protection(Asked::of(headers)?, arrival.now_ms);
             self.add_policy(&mut asker, bucket).await?;
         }
-        let needs = super::need::putting(bucket, key, !tags.is_empty());
+        let needs = super::need::putting(bucket, key, !tags.is_empty(), headers);
         self.authorize(Admitted { asker, payload: authenticated.payload }, &needs).await
     }
 

@@ -6,9 +6,10 @@ use std::net::IpAddr;
 use http::HeaderMap;
 
 use super::{Authenticated, Identity, Proof, parse_decimal};
-use crate::object::Tags;
+use crate::object::{DAY_MS, Tags};
 use crate::policy::{Caller, Fact, Facts, Key, Name};
 use crate::s3::error::{Code, Failure};
+use crate::s3::lock::words::{Asked, hold_name, mode_name};
 use crate::s3::operation::Operation;
 use crate::s3::request::Request;
 use crate::s3::tagging;
@@ -100,7 +101,11 @@ fn seconds(ms: u64) -> i64 {
 }
 
 /// Adds what the request says of itself.
-pub(super) fn add_request(facts: &mut Facts, request: &Request) -> Result<(), Failure> {
+pub(super) fn add_request(
+    facts: &mut Facts,
+    request: &Request,
+    now_ms: u64,
+) -> Result<(), Failure> {
     use Operation as O;
     add_headers(facts, &request.headers)?;
     let is_listing = matches!(
@@ -127,6 +132,9 @@ pub(super) fn add_request(facts: &mut Facts, request: &Request) -> Result<(), Fa
     if let Some(origin) = &request.origin {
         let key = String::from_utf8_lossy(origin.key());
         facts.set_text(Name::CopySource, format!("{}/{key}", origin.bucket()));
+    }
+    if matches!(request.operation, O::PutObject | O::PutTarball | O::CreateUpload | O::CopyObject) {
+        add_protection(facts, Asked::of(&request.headers)?, now_ms);
     }
     let sets_tags = match request.operation {
         O::PutObject | O::PutTarball | O::CreateUpload => true,
@@ -160,6 +168,18 @@ pub(super) fn add_tags(facts: &mut Facts, tags: &Tags) {
     let keys: Vec<String> = tags.iter().map(|(key, _)| key.clone()).collect();
     if !keys.is_empty() {
         facts.set(Key::Named(Name::RequestObjectTagKeys), Fact::Texts(keys));
+    }
+}
+
+pub(super) fn add_protection(facts: &mut Facts, asked: Asked, now_ms: u64) {
+    if let Some(retention) = asked.retention {
+        let days = retention.until_ms.saturating_sub(now_ms).div_ceil(DAY_MS);
+        facts.set_text(Name::LockMode, mode_name(retention.mode));
+        facts.set(Key::Named(Name::LockUntil), Fact::Moment(seconds(retention.until_ms)));
+        facts.set(Key::Named(Name::LockDaysLeft), Fact::Number(days.cast_signed()));
+    }
+    if let Some(is_held) = asked.is_held {
+        facts.set_text(Name::LockLegalHold, hold_name(is_held));
     }
 }
 

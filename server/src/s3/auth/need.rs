@@ -1,11 +1,14 @@
 //! What an operation needs: actions on buckets and objects, each of which must be allowed. The table
 //! is exhaustive: an operation without a line here does not compile.
 
+use http::HeaderMap;
+
 use crate::policy::{Action, Resource};
 use crate::s3::configuration::Configuration;
 use crate::s3::copy::Origin;
 use crate::s3::deletion::is_forced;
 use crate::s3::error::Failure;
+use crate::s3::lock::words::{HOLD, MODE};
 use crate::s3::operation::{Operation, Unset};
 use crate::s3::request::Request;
 use crate::s3::tagging;
@@ -107,6 +110,8 @@ impl Needs {
             | O::CreateBucket
             | O::DeleteObjects
             | O::PutObjectTags
+            | O::PutRetention
+            | O::PutLegalHold
             | O::PutTarball => {
                 return Ok(Self::OfContent);
             }
@@ -138,6 +143,10 @@ impl Needs {
             O::PutBucketTags | O::DeleteBucketTags => bucket(Action::PutBucketTagging),
             O::GetBucketVersioning => bucket(Action::GetBucketVersioning),
             O::PutBucketVersioning => bucket(Action::PutBucketVersioning),
+            O::GetLock => bucket(Action::GetBucketObjectLockConfiguration),
+            O::PutLock => bucket(Action::PutBucketObjectLockConfiguration),
+            O::GetRetention => Ok(vec![version([Action::GetObjectRetention; 2])]),
+            O::GetLegalHold => Ok(vec![version([Action::GetObjectLegalHold; 2])]),
             O::GetBucketPolicy => bucket(Action::GetBucketPolicy),
             O::PutBucketPolicy => bucket(Action::PutBucketPolicy),
             O::DeleteBucketPolicy => bucket(Action::DeleteBucketPolicy),
@@ -153,7 +162,6 @@ impl Needs {
             O::GetNotification => bucket(Action::GetBucketNotification),
             O::PutNotification => bucket(Action::PutBucketNotification),
             O::Unset(Unset::Acl) if request.target.key.is_some() => Ok(vec![version(GET_ACL)]),
-            O::Unset(Unset::Lock) => object(Action::GetObjectRetention),
             O::Unset(unset) => bucket(reading(unset)),
             O::DeleteUnset(unset) => bucket(removing(unset)),
         };
@@ -162,7 +170,7 @@ impl Needs {
 }
 
 fn writing(request: &Request, with_tags: bool) -> Vec<Need> {
-    let mut needs = putting(request.bucket(), request.key(), with_tags);
+    let mut needs = putting(request.bucket(), request.key(), with_tags, &request.headers);
     needs.extend(comparing(request));
     needs
 }
@@ -206,10 +214,21 @@ fn read(origin: &Origin, actions: [Action; 2]) -> Need {
 }
 
 /// The needs of writing an object, however it comes.
-pub(in crate::s3) fn putting(bucket: &str, key: &[u8], with_tags: bool) -> Vec<Need> {
+pub(in crate::s3) fn putting(
+    bucket: &str,
+    key: &[u8],
+    with_tags: bool,
+    headers: &HeaderMap,
+) -> Vec<Need> {
     let mut needs = vec![Need::of_object(Action::PutObject, bucket, key)];
     if with_tags {
         needs.push(Need::of_tags_written(bucket, key));
+    }
+    for (header, action) in [(MODE, Action::PutObjectRetention), (HOLD, Action::PutObjectLegalHold)]
+    {
+        if headers.contains_key(header) {
+            needs.push(Need::of_object(action, bucket, key));
+        }
     }
     needs
 }
@@ -240,10 +259,8 @@ fn reading(unset: Unset) -> Action {
         Unset::Metrics => Action::GetMetricsConfiguration,
         Unset::Acl => Action::GetBucketAcl,
         Unset::Encryption => Action::GetEncryptionConfiguration,
-        Unset::Lock => Action::GetObjectRetention,
         Unset::Lifecycle => Action::GetLifecycleConfiguration,
         Unset::Logging => Action::GetBucketLogging,
-        Unset::ObjectLock => Action::GetBucketObjectLockConfiguration,
         Unset::Replication => Action::GetReplicationConfiguration,
         Unset::RequestPayment => Action::GetBucketRequestPayment,
         Unset::Website => Action::GetBucketWebsite,
@@ -259,10 +276,8 @@ fn removing(unset: Unset) -> Action {
         Unset::Metrics => Action::PutMetricsConfiguration,
         Unset::Acl => Action::PutBucketAcl,
         Unset::Encryption => Action::PutEncryptionConfiguration,
-        Unset::Lock => Action::PutObjectRetention,
         Unset::Lifecycle => Action::PutLifecycleConfiguration,
         Unset::Logging => Action::PutBucketLogging,
-        Unset::ObjectLock => Action::PutBucketObjectLockConfiguration,
         Unset::Replication => Action::PutReplicationConfiguration,
         Unset::RequestPayment => Action::PutBucketRequestPayment,
         Unset::Website => Action::DeleteBucketWebsite,

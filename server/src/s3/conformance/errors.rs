@@ -2,6 +2,7 @@
 
 use super::{begin, complete, content_md5, put_part};
 use crate::s3::error::Code;
+use crate::s3::lock::tests::{locked, set_default};
 use crate::s3::post::tests::TestForm;
 use crate::s3::testing::administrator::{self, ROOT};
 use crate::s3::testing::world::{Response, World, refused, world};
@@ -131,7 +132,14 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
         Code::NoSuchUpload => get("/bucket/key?uploadId=0"),
         Code::NoSuchVersion => get(&format!("/bucket/key?versionId={}", "0".repeat(32))),
         Code::NoSuchWebsiteConfiguration => get("/bucket?website"),
-        Code::NotImplemented => put(&[("x-amz-object-lock-mode", "GOVERNANCE")]),
+        Code::NotImplemented => put(&[("x-amz-server-side-encryption", "AES256")]),
+        Code::InvalidBucketState => set_default(world, "<Days>1</Days>"),
+        Code::InvalidRetentionPeriod => set_default(world, "<Days>0</Days>"),
+        Code::NoSuchObjectLockConfiguration => {
+            let world = locked();
+            assert_eq!(world.ask("PUT", "/bucket/key", &[], b"").status, 200);
+            world.ask("GET", "/bucket/key?retention", &[], b"")
+        }
         Code::ObjectLockConfigurationNotFound => get("/bucket?object-lock"),
         Code::OwnershipControlsNotFound => get("/bucket?ownershipControls"),
         Code::PayloadHashMismatch => {

@@ -8,6 +8,7 @@ use http::HeaderMap;
 
 use super::begin;
 use crate::object::testing::{free_orphans, settle_all};
+use crate::s3::lock::tests::{locked, set_default};
 use crate::s3::testing::world::{Response, World, bytes, crc32, etag, payloads, refused, world};
 use crate::s3::testing::{ALICE, Pipe, TestRequest};
 
@@ -186,4 +187,20 @@ fn a_hash_that_is_not_sent_covers_all_of_a_stream() {
     let pipe = stream_signed(&world, request, &data);
     pipe.send(b"0\r\n\r\n");
     assert_eq!(world.end(pipe).header("etag"), etag(&data));
+}
+
+#[test]
+fn a_body_without_a_length_is_protected_like_any_other() {
+    let world = locked();
+    assert_eq!(set_default(&world, "<Days>1</Days>").status, 200);
+    let hold = "x-amz-object-lock-legal-hold";
+    for length in [5, PIECE + 1] {
+        let request = TestRequest::new("PUT", "/bucket/key", UNSIGNED).with(hold, "ON");
+        assert_eq!(put(&world, request, &vec![7; length]).status, 200);
+        let head = world.ask("HEAD", "/bucket/key", &[], b"");
+        assert_eq!(
+            (head.header("x-amz-object-lock-mode"), head.header(hold)),
+            ("GOVERNANCE", "ON")
+        );
+    }
 }

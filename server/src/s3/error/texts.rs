@@ -73,6 +73,9 @@ impl Code {
             Self::NoSuchCorsConfiguration => "The CORS configuration does not exist",
             Self::NoSuchKey => "The specified key does not exist.",
             Self::NoSuchLifecycleConfiguration => "The lifecycle configuration does not exist",
+            Self::NoSuchObjectLockConfiguration => {
+                "The specified object does not have a ObjectLock configuration"
+            }
             Self::NoSuchPublicAccessBlock => "The public access block configuration was not found",
             Self::NoSuchTagSet => "The TagSet does not exist.",
             Self::NoSuchUpload => {

@@ -145,7 +145,12 @@ fn a_document_tells_of_the_object_and_proves_nothing() {
 
     let server = world.server().clone();
     world.simulation.block_on(&world.runtime, async move {
-        let deletion = Deletion { key: "old".into(), version: None, condition: Condition::None };
+        let deletion = Deletion {
+            key: "old".into(),
+            version: None,
+            condition: Condition::None,
+            may_govern: false,
+        };
         server.announce_expiry("bucket", &deletion, Deleted::default()).await;
     });
     assert_eq!(short(&arrived()), "Delete old");

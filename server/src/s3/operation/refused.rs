@@ -35,11 +35,10 @@ const PARAMETERS: [&str; 22] = [
 ];
 
 /// Headers that ask for more than is there; a star stands for any end.
-const HEADERS_NOT_IMPLEMENTED: [&str; 11] = [
+const HEADERS_NOT_IMPLEMENTED: [&str; 10] = [
     "x-amz-copy-source-server*",
     "x-amz-grant-*",
     "x-amz-if-match-*",
-    "x-amz-object-lock-*",
     "x-amz-rename-source*",
     "x-amz-server-side-encryption*",
     "x-amz-write-offset-bytes",

@@ -69,6 +69,15 @@ const CASES: &[Case] = &[
     Case { body: TAGS, ..case(&["PutObjectTagging"], "PUT", "/bucket/key?tagging") },
     case(&["DeleteObjectTagging"], "DELETE", "/bucket/key?tagging"),
     case(&["GetObjectRetention"], "GET", "/bucket/key?retention"),
+    case(&["PutObjectRetention"], "PUT", "/bucket/key?retention"),
+    case(&["GetObjectLegalHold"], "GET", "/bucket/key?legal-hold"),
+    case(&["PutObjectLegalHold"], "PUT", "/bucket/key?legal-hold"),
+    case(&["GetBucketObjectLockConfiguration"], "GET", "/bucket?object-lock"),
+    case(&["PutBucketObjectLockConfiguration"], "PUT", "/bucket?object-lock"),
+    Case {
+        headers: &[("x-amz-object-lock-legal-hold", "ON")],
+        ..case(&["PutObject", "PutObjectLegalHold"], "PUT", "/bucket/key")
+    },
     Case { body: b"content", ..case(&["PutObject"], "PUT", "/bucket/key") },
     Case {
         body: b"content",

@@ -1,0 +1,195 @@
+//! Object lock: of a bucket, and the retention and legal hold of its versions. Here it is decided who may ask for what.
+//! That a protected version stays is seen to where versions are removed, whoever asks.
+
+pub(super) mod words;
+
+use basalt_engine::record::{Annex, Protection};
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use http::{HeaderMap, StatusCode};
+
+use super::answer::{self, Answer};
+use super::auth::{Asker, Authorized, Need, hide_absence};
+use super::error::{Code, Failure};
+use super::operation::Operation;
+use super::request::Request;
+use super::versioning::{set_version, version_asked};
+use super::{Server, date};
+use crate::events::{Kind, Version};
+use crate::object::{Exempt, VersionName, Versioning};
+use crate::policy::Action;
+
+const BYPASS: &str = "x-amz-bypass-governance-retention";
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    pub(super) async fn get_lock(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer<M, R>, Failure> {
+        let lock = self.store().bucket(request.bucket()).await?.lock;
+        let lock = lock.ok_or_else(|| Failure::of(Code::ObjectLockConfigurationNotFound))?;
+        Ok(answer::xml(words::lock_document(lock)))
+    }
+
+    pub(super) async fn put_lock(
+        &self,
+        request: &Request,
+        document: &[u8],
+    ) -> Result<Answer<M, R>, Failure> {
+        self.store().set_lock(request.bucket(), words::parse_lock(document)?).await?;
+        Ok(answer::empty(StatusCode::OK))
+    }
+
+    /// An archive need not say that a bucket with lock keeps versions.
+    pub(super) async fn import_lock(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
+        let lock = words::parse_lock(document)?;
+        if self.store().bucket(bucket).await?.versioning == Versioning::Unset {
+            self.store().set_versioning(bucket, Versioning::Enabled, Exempt::default()).await?;
+        }
+        Ok(self.store().set_lock(bucket, lock).await?)
+    }
+
+    /// GetObjectRetention and GetObjectLegalHold.
+    pub(super) async fn get_protection(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+    ) -> Result<Answer<M, R>, Failure> {
+        let (bucket, key) = (request.bucket(), request.key());
+        self.require_lock(bucket).await?;
+        let info = self.store().head(bucket, key, version_asked(request)?).await?;
+        authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
+        let (kind, document) = match (request.operation, info.protection.retention) {
+            (Operation::GetLegalHold, _) => {
+                (Kind::GetLegalHold, words::hold_document(info.protection.is_held))
+            }
+            (_, Some(retention)) => (Kind::GetRetention, words::retention_document(retention)),
+            (_, None) => return Err(Failure::of(Code::NoSuchObjectLockConfiguration)),
+        };
+        self.announce(request, kind, || Version::read(&info));
+        Ok(answer::xml(document))
+    }
+
+    /// PutObjectRetention and PutObjectLegalHold. Policies may ask about what the document says.
+    pub(super) async fn put_protection(
+        &self,
+        request: &Request,
+        mut asker: Asker,
+        document: &[u8],
+    ) -> Result<Answer<M, R>, Failure> {
+        let (bucket, key, now_ms) = (request.bucket(), request.key(), self.inner.runtime.wall().0);
+        let (action, asked) = match request.operation {
+            Operation::PutLegalHold => (Action::PutObjectLegalHold, words::parse_hold(document)),
+            _ => (Action::PutObjectRetention, words::parse_retention(document)),
+        };
+        if let Ok(asked) = asked {
+            asker.add_protection(asked, now_ms);
+        }
+        let version = request.parameter("versionId");
+        let need = Need::of_version([action; 2], bucket, key, version);
+        self.check(&asker, &need).await?;
+        self.require_lock(bucket).await?;
+        let asked = asked?;
+        asked.check_future(now_ms)?;
+        let may_govern = self.may_govern(request, &asker, key, version).await;
+        hide_absence(&asker, &[need], self.protect(request, asked, may_govern).await)
+    }
+
+    async fn protect(
+        &self,
+        request: &Request,
+        asked: words::Asked,
+        may_govern: bool,
+    ) -> Result<Answer<M, R>, Failure> {
+        let (bucket, key) = (request.bucket(), request.key());
+        let name = match version_asked(request)? {
+            Some(name) => name,
+            None => {
+                self.store().head(bucket, key, None).await?.version.unwrap_or(VersionName::Null)
+            }
+        };
+        let change = |from: Protection| match asked.is_held {
+            Some(is_held) => Protection { is_held, ..from },
+            None => Protection { retention: asked.retention, ..from },
+        };
+        self.store().protect(bucket, key, name, may_govern, change).await?;
+        let kind = if asked.is_held.is_some() { Kind::PutLegalHold } else { Kind::PutRetention };
+        self.announce_unread(request, kind, Some(name)).await;
+        let mut answer = answer::empty(StatusCode::OK);
+        set_version(&mut answer, Some(name));
+        Ok(answer)
+    }
+
+    /// What the headers of a write give its version. Where they ask for nothing, nothing is read.
+    pub(super) async fn annex_asked(
+        &self,
+        bucket: &str,
+        headers: &HeaderMap,
+    ) -> Result<Annex, Failure> {
+        let asked = words::Asked::of(headers)?;
+        if asked != words::Asked::default() {
+            Box::pin(self.require_lock(bucket)).await?;
+            asked.check_future(self.inner.runtime.wall().0)?;
+        }
+        let protection =
+            Protection { retention: asked.retention, is_held: asked.is_held == Some(true) };
+        Ok(Annex { protection, ..Annex::default() })
+    }
+
+    /// Whether a retention in governance mode gives way: the request says so, and its sender may.
+    pub(super) async fn may_govern(
+        &self,
+        request: &Request,
+        asker: &Asker,
+        key: &[u8],
+        version: Option<&str>,
+    ) -> bool {
+        let actions = [Action::BypassGovernanceRetention; 2];
+        let need = || Need::of_version(actions, request.bucket(), key, version);
+        request.header(BYPASS).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+            && Box::pin(self.check(asker, &need())).await.is_ok()
+    }
+
+    /// Tells the reader of a version as much of its protection as it may know.
+    pub(super) async fn tell_protection(
+        &self,
+        answer: &mut Answer<M, R>,
+        request: &Request,
+        authorized: &Authorized,
+        protection: Protection,
+    ) {
+        let may = async |action| {
+            let version = request.parameter("versionId");
+            let need = Need::of_version([action; 2], request.bucket(), request.key(), version);
+            Box::pin(self.check(&authorized.asker(), &need)).await.is_ok()
+        };
+        if let Some(retention) = protection.retention
+            && may(Action::GetObjectRetention).await
+        {
+            answer::set(answer, words::MODE, words::mode_name(retention.mode));
+            answer::set(answer, words::UNTIL, &date::precise(retention.until_ms));
+        }
+        if protection.is_held && may(Action::GetObjectLegalHold).await {
+            answer::set(answer, words::HOLD, words::hold_name(true));
+        }
+    }
+
+    /// A forced deletion would take all that is not protected, up to the first version that is.
+    pub(super) async fn refuse_force(&self, bucket: &str, code: Code) -> Result<(), Failure> {
+        let text = "Nothing is deleted by force in a bucket with object lock; delete its versions by their ids.";
+        match self.store().bucket(bucket).await?.lock {
+            Some(_) => Err(Failure::new(code, text)),
+            None => Ok(()),
+        }
+    }
+
+    async fn require_lock(&self, bucket: &str) -> Result<(), Failure> {
+        let text = "Bucket is missing Object Lock Configuration";
+        let lock = self.store().bucket(bucket).await?.lock;
+        lock.map(drop).ok_or_else(|| Failure::new(Code::InvalidRequest, text))
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;
