@@ -252,6 +252,7 @@ mod tests {
         });
         ServerConfig {
             adjustable: Adjustable {
+                expiry: Default::default(),
                 events: Vec::new(),
                 parity: vec![ClassParity { standard: 4, reduced_redundancy: 2 }; sets.len()],
                 upload_rest: Default::default(),

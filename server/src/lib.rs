@@ -19,6 +19,7 @@ pub mod events;
 mod fuzz;
 pub mod identity;
 pub mod inspect;
+pub mod lifecycle;
 pub mod logging;
 pub mod manual;
 mod memory;

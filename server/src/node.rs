@@ -11,6 +11,7 @@ mod door;
 pub mod drives;
 pub(crate) mod ending;
 mod errands;
+pub mod expiry;
 mod following;
 pub mod formation;
 mod forming;
@@ -344,6 +345,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     }
     let seen = (overview.clone(), witness, frost);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages);
+    hosts::expire(server.clone(), &store, &shared, &adjusted);
     let telling = systemd::tell_forever(gathering.clone(), overview.clone());
     let sampled = (gathering.clone(), overview.clone());
     runtime.spawn(following::follow(store, overview, server.clone(), adjusted));

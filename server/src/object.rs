@@ -8,6 +8,7 @@ pub(crate) mod bucket;
 mod clear;
 mod delete;
 pub mod error;
+mod expiry;
 mod get;
 mod home;
 mod key;
@@ -29,7 +30,9 @@ pub(crate) mod version;
 pub use api::*;
 pub use bucket::exempt::Exempt;
 pub use bucket::lock::{Lock, Period};
+pub use bucket::rules::Edition;
 pub use error::{Error, Result};
+pub use expiry::{ExpiryCounts, Pass, Step};
 pub use get::ObjectBody;
 pub use payload::read::WindowCounts;
 #[cfg(test)]

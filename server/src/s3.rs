@@ -3,7 +3,8 @@
 //! One way in: `connection` runs HTTP/1.1 on a stream; `service` takes each request through
 //! `target` (raw bytes to names), `auth` (who asks, and may they), `operation` (what is asked) to
 //! the operations in `bucket`, `object`, `read`, `copy`, `listing`, `multipart`, `uploads`,
-//! `tagging`, `tarball`, `deletion`, `bucket_policy`, `configuration`, `lock`, `post` (forms) and `unset`. `body` is the
+//! `tagging`, `tarball`, `deletion`, `bucket_policy`, `configuration`, `lock`, `lifecycle`,
+//! `post` (forms) and `unset`. `body` is the
 //! only way to a request's bytes; it decodes and verifies. `monitoring` answers health and metrics,
 //! `administration` lets root ask what `crate::admin` tells, `tally` counts, `traced` notes what operators look at.
 //! `events` tells others what requests did.
@@ -39,6 +40,7 @@ mod frost;
 mod fuzz;
 mod hosts;
 mod incoming;
+mod lifecycle;
 mod listing;
 mod location;
 mod lock;

@@ -49,6 +49,7 @@ fn used() -> Vec<(Bucket, Usage)> {
         exempt: Exempt::default(),
         quota_bytes,
         lock: None,
+        rules: None,
     };
     vec![
         (bucket("full", None), Usage { objects: 3, versions: 5, markers: 2, bytes: 700 }),

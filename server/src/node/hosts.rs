@@ -18,9 +18,11 @@ use super::bay::LocalBay;
 use super::formation::{Plan, Step};
 use super::host::{Host, Sizes};
 use super::{
-    NodeConfig, NodePeers, Shared, forming, growth, orphans, purge, upgrade, upkeep, vacancy,
+    CoreServer, NodeConfig, NodePeers, Shared, expiry, forming, growth, orphans, purge, upgrade,
+    upkeep, vacancy,
 };
-use crate::object::Store;
+use crate::object::bucket::SYSTEM_SET;
+use crate::object::{Deletion, Store};
 use crate::settings::Adjustable;
 
 pub(super) type LocalHost = Rc<Host<LocalBay, GlommioRuntime>>;
@@ -132,4 +134,24 @@ pub(super) fn keep_up(
         let pace = move || adjusted.borrow().scrub;
         runtime.spawn(host.clone().scrub_forever(store.clone(), pace));
     }
+}
+
+/// Has lifecycle rules applied, if this is the core that looks after the first set.
+pub(super) fn expire(
+    server: CoreServer,
+    store: &Store<CoreMailbox, GlommioRuntime>,
+    shared: &Shared,
+    adjusted: &Adjusted,
+) {
+    let (set, here) = (usize::from(SYSTEM_SET.0), shared.config.this());
+    if cores_among(&shared.owners[set]).first() != Some(&store.runtime().core()) {
+        return;
+    }
+    let seats = upkeep::Seats::new(forming::nodes(&shared.config, here).swap_remove(set), here);
+    let adjusted = Rc::clone(adjusted);
+    let pace = move || adjusted.borrow().expiry;
+    let announce = async move |bucket: &str, deletion: &Deletion, deleted| {
+        server.announce_expiry(bucket, deletion, deleted).await;
+    };
+    store.runtime().spawn(expiry::expire_forever(store.clone(), seats, pace, announce));
 }

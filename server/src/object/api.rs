@@ -11,6 +11,7 @@ use md5::{Digest, Md5};
 use super::bucket::exempt::Exempt;
 use super::bucket::lock::Lock;
 use super::bucket::quota::Quota;
+use super::bucket::rules::Edition;
 use super::error::{Result, SourceError};
 pub use super::version::VersionName;
 
@@ -192,6 +193,8 @@ pub struct Written {
     pub name: Option<VersionName>,
     pub checksums: Vec<Checksum>,
     pub size: u64,
+    pub modified_ms: u64,
+    pub tags: Tags,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -205,6 +208,8 @@ pub struct Bucket {
     /// What it may have, all versions counted.
     pub quota_bytes: Option<u64>,
     pub lock: Option<Lock>,
+    /// Of its lifecycle.
+    pub rules: Option<Edition>,
 }
 
 impl Bucket {
@@ -375,6 +380,8 @@ pub struct ListedObject {
     pub checksums: Vec<Checksum>,
     /// Its metadata and tags as they rest.
     pub(super) kept: Bytes,
+    pub(super) operation: OperationId,
+    pub(super) protection: Protection,
 }
 
 /// A part of a multipart upload as CompleteMultipartUpload names it.

@@ -13,7 +13,9 @@ pub(super) mod exempt;
 pub(super) mod incarnations;
 pub(super) mod lock;
 pub(super) mod quota;
+pub(super) mod rules;
 pub(super) mod setting;
+mod stored;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -26,7 +28,7 @@ use basalt_engine::units::{
     DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, VersionId,
 };
 use basalt_net::mailbox::Mailbox;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::api::{Bucket, Condition, Versioning};
 use super::error::{Error, Result};
@@ -36,6 +38,7 @@ use super::list::Range;
 use super::store::Store;
 use exempt::Exempt;
 use lock::Lock;
+use stored::{OPENING_CLASS, State, Value};
 
 /// The set that holds the system keyspace.
 pub(crate) const SYSTEM_SET: SetIndex = SetIndex(0);
@@ -45,108 +48,6 @@ const STALE_AFTER: Duration = Duration::from_secs(10);
 const UNFINISHED_MAX: usize = 10_000;
 /// Times that a change begins anew because another came in between.
 const ATTEMPTS: u32 = 16;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
-    Open,
-    Closing,
-    /// Drives that were away when a closing was taken back are told that it was. It takes writes.
-    Opening,
-}
-
-/// What a bucket's record holds: incarnation (u64), created (u64), state (u8), versioning (u8; it may
-/// lack, which is unset). Where there is more to say: what (u8, the flags below), the quota in bytes
-/// (u64), the lock, and the prefixes of keys that are exempt from versioning.
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct Value {
-    incarnation: Incarnation,
-    created_ms: u64,
-    state: State,
-    versioning: Versioning,
-    exempt: Exempt,
-    quota_bytes: Option<u64>,
-    lock: Option<Lock>,
-}
-
-const VALUE_BYTES: usize = 17;
-/// Keys that end in a slash are exempt.
-const FOLDERS: u8 = 1;
-const QUOTA: u8 = 2;
-const LOCK: u8 = 4;
-/// The class of a record that says "closing" of a bucket that is opening. A node of the first release takes a bucket
-/// in a state that it does not know for deleted; this way it leaves it to whoever is at it.
-const OPENING_CLASS: u8 = 1;
-
-impl Value {
-    fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(VALUE_BYTES + 1);
-        out.put_u64_le(self.incarnation.0);
-        out.put_u64_le(self.created_ms);
-        out.put_u8(if self.state == State::Open { 1 } else { 2 });
-        out.put_u8(self.versioning as u8);
-        let said = if self.exempt.folders { FOLDERS } else { 0 }
-            | if self.quota_bytes.is_some() { QUOTA } else { 0 }
-            | if self.lock.is_some() { LOCK } else { 0 };
-        if said != 0 || !self.exempt.prefixes.is_empty() {
-            out.put_u8(said);
-            if let Some(bytes) = self.quota_bytes {
-                out.put_u64_le(bytes);
-            }
-            if let Some(lock) = self.lock {
-                lock.encode_into(&mut out);
-            }
-            self.exempt.encode_prefixes_into(&mut out);
-        }
-        out.freeze()
-    }
-
-    fn bucket(&self, name: &str) -> Bucket {
-        Bucket {
-            name: name.to_owned(),
-            created_ms: self.created_ms,
-            incarnation: self.incarnation,
-            versioning: self.versioning,
-            exempt: self.exempt.clone(),
-            quota_bytes: self.quota_bytes,
-            lock: self.lock,
-        }
-    }
-
-    fn of(record: &Record) -> Option<Self> {
-        let value = record.metadata();
-        let (bytes, rest) = value.split_at_checked(VALUE_BYTES)?;
-        let word = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight"));
-        let state = match bytes[16] {
-            1 => State::Open,
-            2 if record.class() == OPENING_CLASS => State::Opening,
-            2 => State::Closing,
-            3 => State::Opening,
-            _ => return None,
-        };
-        let (versioning, rest) = match rest {
-            [] => (Versioning::Unset, rest),
-            [0, rest @ ..] => (Versioning::Unset, rest),
-            [1, rest @ ..] => (Versioning::Enabled, rest),
-            [2, rest @ ..] => (Versioning::Suspended, rest),
-            _ => return None,
-        };
-        let (incarnation, created_ms) = (Incarnation(word(0)), word(8));
-        let (said, mut rest) = rest.split_first().unwrap_or((&0, rest));
-        if said & !(FOLDERS | QUOTA | LOCK) != 0 {
-            return None;
-        }
-        let quota_bytes = match said & QUOTA {
-            0 => None,
-            _ => Some(rest.try_get_u64_le().ok()?),
-        };
-        let lock = match said & LOCK {
-            0 => None,
-            _ => Some(Lock::take(&mut rest)?),
-        };
-        let exempt = Exempt::decode(said & FOLDERS != 0, rest)?;
-        Some(Self { incarnation, created_ms, state, versioning, exempt, quota_bytes, lock })
-    }
-}
 
 /// When this core first met what others had begun with a bucket and not finished.
 #[derive(Default)]
@@ -262,10 +163,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         // Never 0 (the system's own), and ordered by nothing: two lives never share one.
         let incarnation = Incarnation(self.runtime().random_u64().max(1));
         let created_ms = self.runtime().wall().0;
-        let (state, exempt) = (State::Open, Exempt::default());
+        let (state, exempt, quota_bytes, rules) = (State::Open, Exempt::default(), None, None);
         let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unset };
         let value =
-            Value { incarnation, created_ms, state, versioning, exempt, quota_bytes: None, lock };
+            Value { incarnation, created_ms, state, versioning, exempt, quota_bytes, lock, rules };
         match self.write_bucket(name, &value, Condition::Absent, &before).await {
             Ok(_) => Ok(value.bucket(name)),
             Err(Error::PreconditionFailed) => Err(Error::BucketExists),

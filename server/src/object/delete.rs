@@ -20,6 +20,7 @@ use super::store::Store;
 use super::version::annex::check_removal;
 use super::version::archive::{Version, keeps_versions};
 use super::version::{Removal, VersionName, Which, has_given_ids};
+use crate::lifecycle::Standing;
 
 /// Keys of one DeleteObjects that are worked on at the same time.
 const DELETES_IN_FLIGHT: usize = 64;
@@ -30,7 +31,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Succeeds as well where there is nothing to delete.
     pub async fn delete(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
         let bucket = self.bucket(bucket).await?;
-        self.delete_in(&bucket, deletion).await
+        self.delete_in(&bucket, deletion, None).await
     }
 
     /// One result for each key, in order.
@@ -52,7 +53,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let deletes = keys.iter().map(|places| async move {
                 let mut done = Vec::with_capacity(places.len());
                 for &place in places {
-                    done.push((place, self.delete_in(bucket, &deletions[place]).await));
+                    done.push((place, self.delete_in(bucket, &deletions[place], None).await));
                 }
                 done
             });
@@ -62,8 +63,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(results.into_iter().map(|(_, result)| result).collect())
     }
 
-    async fn delete_in(&self, bucket: &Bucket, deletion: &Deletion) -> Result<Deleted> {
-        let delete = async |home: Home<M, R>| home.delete_at_home(bucket, deletion).await;
+    /// A lifecycle rule names the `standing` in which it has judged the version; in another it fails as a condition does.
+    pub(super) async fn delete_in(
+        &self,
+        bucket: &Bucket,
+        deletion: &Deletion,
+        standing: Option<Standing>,
+    ) -> Result<Deleted> {
+        let delete = async |home: Home<M, R>| home.delete_at_home(bucket, deletion, standing).await;
         self.at_home_to_write(&bucket.name, &deletion.key, delete).await
     }
 
@@ -75,14 +82,27 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 }
 
 impl<M: Mailbox, R: Runtime> Home<M, R> {
-    async fn delete_at_home(&self, bucket: &Bucket, deletion: &Deletion) -> Result<Deleted> {
+    async fn delete_at_home(
+        &self,
+        bucket: &Bucket,
+        deletion: &Deletion,
+        standing: Option<Standing>,
+    ) -> Result<Deleted> {
         let key = Key::new(Keyspace::Objects, bucket.incarnation, &deletion.key);
         let condition = deletion.condition.clone();
         let before = self.read_key(self.place.set, &key).await?;
         let versioning = bucket.versioning_of(&deletion.key);
         let keeps = keeps_versions(versioning, before.head());
         match deletion.version {
-            Some(name) if keeps => self.remove_version(&key, before, name, deletion).await,
+            Some(name) if keeps => {
+                self.remove_version(&key, before, name, deletion, standing).await
+            }
+            Some(name)
+                if standing
+                    .is_some_and(|one| one != Standing::Alone || name != VersionName::Null) =>
+            {
+                Err(Error::NoSuchKey)
+            }
             Some(VersionName::Id { .. } | VersionName::Foreign(_)) => {
                 Ok(Deleted { version: deletion.version, marker: false })
             }
@@ -132,6 +152,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         before: KeyRead,
         name: VersionName,
         deletion: &Deletion,
+        standing: Option<Standing>,
     ) -> Result<Deleted> {
         let (condition, may_govern) = (&deletion.condition, deletion.may_govern);
         let mut read = before;
@@ -147,14 +168,24 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                 read = self.read_key(self.place.set, key).await?;
                 continue;
             }
-            let is_live = version.record.kind().is_live();
-            condition.check(Some(&version.record).filter(|_| is_live))?;
+            // Delete markers expire too.
+            let is_weighed = version.record.kind().is_live() || standing.is_some();
+            condition.check(Some(&version.record).filter(|_| is_weighed))?;
             let now_ms = self.runtime().wall().0;
-            let check =
-                move |record: &Record| check_removal(record.annex().protection, may_govern, now_ms);
+            let judged = standing.map(|_| version.record.operation());
+            let check = move |record: &Record| match judged {
+                Some(judged) if judged != record.operation() => Err(Error::PreconditionFailed),
+                _ => check_removal(record.annex().protection, may_govern, now_ms),
+            };
             check(&version.record)?;
             let marker = version.record.kind() == Kind::Marker;
-            if self.is_current(key, &read, &version).await? {
+            let is_current = self.is_current(key, &read, &version).await?;
+            if let Some(standing) = standing
+                && !Box::pin(self.stands(key, &read, &version, is_current, standing)).await?
+            {
+                return Err(Error::PreconditionFailed);
+            }
+            if is_current {
                 match self.remove_current(key, &read, &version).await {
                     // Another write came in between.
                     Err(Error::Busy) => {
@@ -177,6 +208,31 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             return Ok(Deleted { version: Some(name), marker });
         }
         Err(Error::Busy)
+    }
+
+    /// Whether a version has that standing under the head that was `read`.
+    async fn stands(
+        &self,
+        key: &Key,
+        read: &KeyRead,
+        version: &Version,
+        is_current: bool,
+        standing: Standing,
+    ) -> Result<bool> {
+        let set = self.place.set;
+        Ok(match (standing, is_current) {
+            (Standing::Alone, true) => {
+                self.newest_archived(set, key, version.generation, version.which).await?.is_none()
+            }
+            (Standing::Behind(newer), false) => {
+                self.version_named(set, key, read, newer, false).await?.is_some()
+            }
+            (Standing::Under(operation), false) => {
+                let current = self.current_version(set, key, read, false).await?;
+                current.is_some_and(|current| current.record.operation() == operation)
+            }
+            _ => false,
+        })
     }
 
     async fn is_current(&self, key: &Key, read: &KeyRead, version: &Version) -> Result<bool> {

@@ -83,6 +83,8 @@ pub enum Error {
     Protected { by: &'static str },
     #[error("a bucket with object lock must have versioning enabled, with no key excluded")]
     LockNeedsVersions,
+    #[error("the lifecycle rules of the bucket cannot be read, and have no effect; put them again")]
+    RulesUnreadable,
     /// What a version was to be given cannot be.
     #[error("{0}")]
     InvalidAnnex(&'static str),

@@ -145,6 +145,8 @@ pub(super) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
         class: StorageClass::from_stored(record.class()),
         checksums: decode_checksums(record.checksums()).unwrap_or_default(),
         kept: record.metadata(),
+        operation: record.operation(),
+        protection: record.annex().protection,
     }
 }
 
@@ -152,7 +154,17 @@ impl ListedObject {
     #[cfg(test)]
     pub(crate) fn new(key: Bytes, etag: basalt_engine::record::Etag) -> Self {
         let (class, checksums) = (StorageClass::Standard, Vec::new());
-        Self { key, size: 5, etag, modified_ms: 0, class, checksums, kept: Bytes::new() }
+        Self {
+            key,
+            size: 5,
+            etag,
+            modified_ms: 0,
+            class,
+            checksums,
+            kept: Bytes::new(),
+            operation: basalt_engine::units::OperationId(0),
+            protection: Default::default(),
+        }
     }
 
     pub fn attributes(&self) -> (Metadata, Tags) {

@@ -67,7 +67,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         let name = decided.and_then(|(slot, record)| shown_name(slot, &record));
         let (etag, version, size) = (fields.etag, fields.version, fields.size);
-        Ok(Written { etag, version, name, checksums: staged.checksums, size })
+        let (modified_ms, tags) = (fields.modified_ms, put.tags);
+        Ok(Written { etag, version, name, checksums: staged.checksums, size, modified_ms, tags })
     }
 
     /// How the one payload of `operation` will be spread, given which drives answered a moment ago; `None` where there

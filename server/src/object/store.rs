@@ -18,7 +18,9 @@ use super::api::{Bucket, StorageClass, Versioning};
 use super::bucket::Unfinished;
 use super::bucket::confirmed::Confirmed;
 use super::bucket::quota;
+use super::bucket::rules::{Edition, Editions};
 use super::error::{Error, Result};
+use super::expiry::ExpiryCounts;
 use super::home::{Homes, Right};
 use super::key::asking::Asking;
 use super::payload::admission::Admission;
@@ -89,6 +91,8 @@ struct Core<M, R> {
     unfinished: RefCell<Unfinished>,
     confirmed: RefCell<Confirmed>,
     quotas: quota::Known,
+    editions: Editions,
+    expiry: RefCell<ExpiryCounts>,
     settled: Cell<(u64, Moment)>,
     ending: RefCell<Ending>,
     hashing: Hashing,
@@ -103,12 +107,14 @@ pub(super) struct Known {
     pub incarnation: Incarnation,
     /// Whether answers tell the names of versions. No write goes by it.
     pub keeps_versions: bool,
+    /// By which answers tell when objects expire.
+    pub rules: Option<Edition>,
 }
 
 impl Known {
     pub(super) fn of(bucket: &Bucket) -> Self {
         let keeps_versions = bucket.versioning != Versioning::Unset;
-        Self { incarnation: bucket.incarnation, keeps_versions }
+        Self { incarnation: bucket.incarnation, keeps_versions, rules: bucket.rules }
     }
 }
 
@@ -154,6 +160,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             unfinished: RefCell::default(),
             confirmed: RefCell::new(Confirmed::new(sets)),
             quotas: quota::Known::default(),
+            editions: Editions::default(),
+            expiry: RefCell::default(),
             settled: Cell::default(),
             ending: RefCell::default(),
             hashing: Hashing::default(),
@@ -180,6 +188,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
     pub(super) fn quotas(&self) -> &quota::Known {
         &self.core.quotas
+    }
+    pub(super) fn editions(&self) -> &Editions {
+        &self.core.editions
+    }
+    pub fn expiry_counts(&self) -> ExpiryCounts {
+        *self.core.expiry.borrow()
+    }
+    pub(crate) fn count_expiry(&self, count: impl FnOnce(&mut ExpiryCounts)) {
+        count(&mut self.core.expiry.borrow_mut());
     }
     /// How many keys this core has settled on all drives, and when the last one.
     pub fn settled(&self) -> (u64, Moment) {

@@ -33,7 +33,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             Ok(())
         };
         let tag = async |home: Home<M, R>| {
-            home.describe_anew(&object, keeps_versions, name, change).await
+            let tagged = home.describe_anew(&object, keeps_versions, name, change).await?;
+            // A rule may have judged it by the tags that it had.
+            if let Some(name) = tagged.filter(|_| found.rules.is_some()) {
+                Box::pin(home.fence_removals(home.place.set, &object, name)).await?;
+            }
+            Ok(tagged)
         };
         self.at_home_to_write(bucket, key, tag).await
     }

@@ -89,6 +89,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         });
         let mut answer = self.copied("CopyObjectResult", &written, &info);
         set_written_version(&mut answer, written.name);
+        self.tell_written_expiry(&mut answer, request, &written).await;
         Ok(answer)
     }
 

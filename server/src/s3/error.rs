@@ -311,6 +311,7 @@ impl From<object::Error> for Failure {
                 sentence(&error.to_string()),
             ),
             E::LockNeedsVersions => with_text(Code::InvalidBucketState),
+            E::RulesUnreadable => with_text(Code::InternalError),
             E::InvalidAnnex(_) => with_text(Code::InvalidRequest),
             E::Full { .. } => with_text(Code::StorageFull),
             E::Unknown { is_full, .. } => Failure::new(

@@ -99,6 +99,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let location = self.location(&request.headers, bucket, key);
         let mut answer = answer::xml(completion(request, &location, &written));
         set_written_version(&mut answer, written.name);
+        self.tell_written_expiry(&mut answer, request, &written).await;
         Ok(answer)
     }
 

@@ -55,6 +55,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Version::written(&written, attributes::metadata(&request.headers).unwrap_or_default())
         });
         let mut answer = written_answer(&written);
+        self.tell_written_expiry(&mut answer, request, &written).await;
         if !written.checksums.is_empty() {
             set_checksum_type(&mut answer, &written.checksums);
         }

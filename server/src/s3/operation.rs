@@ -46,6 +46,9 @@ pub(super) enum Operation {
     DeleteBucketTags,
     GetBucketVersioning,
     PutBucketVersioning,
+    GetLifecycle,
+    PutLifecycle,
+    DeleteLifecycle,
     GetLock,
     PutLock,
     GetRetention,
@@ -80,7 +83,6 @@ pub(super) enum Unset {
     Encryption,
     IntelligentTiering,
     Inventory,
-    Lifecycle,
     Logging,
     Metrics,
     Replication,
@@ -97,7 +99,6 @@ impl Unset {
             Self::Encryption => "GetBucketEncryption",
             Self::IntelligentTiering => "GetBucketIntelligentTiering",
             Self::Inventory => "GetBucketInventory",
-            Self::Lifecycle => "GetBucketLifecycle",
             Self::Logging => "GetBucketLogging",
             Self::Metrics => "GetBucketMetrics",
             Self::Replication => "GetBucketReplicationConfiguration",
@@ -189,6 +190,9 @@ impl Operation {
             Self::DeleteBucketTags => "DeleteBucketTagging",
             Self::GetBucketVersioning => "GetBucketVersioning",
             Self::PutBucketVersioning => "PutBucketVersioning",
+            Self::GetLifecycle => "GetBucketLifecycle",
+            Self::PutLifecycle => "PutBucketLifecycle",
+            Self::DeleteLifecycle => "DeleteBucketLifecycle",
             Self::GetLock => "GetBucketObjectLockConfiguration",
             Self::PutLock => "PutBucketObjectLockConfiguration",
             Self::GetRetention => "GetObjectRetention",
@@ -314,6 +318,9 @@ fn of_bucket(method: &Method, subresource: Option<&str>, query: &Query) -> Optio
         (&Method::DELETE, Some("tagging")) => Some(Operation::DeleteBucketTags),
         (&Method::GET, Some("versioning")) => Some(Operation::GetBucketVersioning),
         (&Method::PUT, Some("versioning")) => Some(Operation::PutBucketVersioning),
+        (&Method::GET, Some("lifecycle")) => Some(Operation::GetLifecycle),
+        (&Method::PUT, Some("lifecycle")) => Some(Operation::PutLifecycle),
+        (&Method::DELETE, Some("lifecycle")) => Some(Operation::DeleteLifecycle),
         (&Method::GET, Some("object-lock")) => Some(Operation::GetLock),
         (&Method::PUT, Some("object-lock")) => Some(Operation::PutLock),
         (&Method::GET, Some("policy")) => Some(Operation::GetBucketPolicy),
@@ -388,7 +395,6 @@ fn unset(subresource: &str) -> Option<Unset> {
         "encryption" => Unset::Encryption,
         "intelligent-tiering" => Unset::IntelligentTiering,
         "inventory" => Unset::Inventory,
-        "lifecycle" => Unset::Lifecycle,
         "logging" => Unset::Logging,
         "metrics" => Unset::Metrics,
         "replication" | "replication-metrics" => Unset::Replication,
@@ -400,7 +406,7 @@ fn unset(subresource: &str) -> Option<Unset> {
 
 /// Configuration of a bucket whose removal succeeds where there is none.
 fn can_be_removed(subresource: &str) -> bool {
-    matches!(subresource, "encryption" | "lifecycle" | "replication" | "website")
+    matches!(subresource, "encryption" | "replication" | "website")
 }
 
 #[cfg(test)]
@@ -440,7 +446,7 @@ mod tests {
             ("PUT", "/b?publicAccessBlock", O::PutConfiguration(Configuration::PublicAccess)),
             ("DELETE", "/b?ownershipControls", O::DeleteConfiguration(Configuration::Ownership)),
             ("PUT", "/b/k?retention", O::PutRetention),
-            ("DELETE", "/b?lifecycle", O::DeleteUnset(Unset::Lifecycle)),
+            ("DELETE", "/b?lifecycle", O::DeleteLifecycle),
             ("PUT", "/b/k?x-id=PutObject", O::PutObject),
             ("GET", "/b/k?attributes", O::GetObjectAttributes),
             ("GET", "/b/k?v12", O::GetObject),
@@ -472,7 +478,7 @@ mod tests {
     fn what_is_not_there_is_never_taken_for_something_else() {
         for (method, raw) in [
             ("DELETE", "/b?analytics"),
-            ("PUT", "/b?lifecycle"),
+            ("PUT", "/b?website"),
             ("GET", "/b/k?torrent"),
             ("GET", "/b/k?annotation"),
             ("HEAD", "/b/k?annotation="),

@@ -83,6 +83,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             let sent = sent?;
             let mut answer = asked.head_of_answer(&info, &parts, sent)?;
             self.tell_protection(&mut answer, request, &authorized, info.protection).await;
+            self.tell_expiry(&mut answer, request, &info).await;
             let Some(body) = body else {
                 assert_eq!(sent.length(&info), 0, "bytes were selected, and none are sent");
                 if sent != Sent::NotModified {
@@ -158,6 +159,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let sent = asked.select(&info, &parts)?;
         let mut answer = asked.head_of_answer(&info, &parts, sent)?;
         self.tell_protection(&mut answer, request, &authorized, info.protection).await;
+        self.tell_expiry(&mut answer, request, &info).await;
         if sent != Sent::NotModified {
             self.announce(request, Kind::Head, || Version::read(&info));
         }

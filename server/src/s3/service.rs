@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use http::header::{CONNECTION, CONTENT_SECURITY_POLICY, DATE, EXPECT, HOST, HeaderName, SERVER};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Uri, Version};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, Version};
 use http_body::Body;
 
 use super::answer::{self, Answer, AnswerBody};
@@ -351,6 +351,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Operation::PutBucketVersioning => {
                 self.put_bucket_versioning(request, authorized, body, watch).await
             }
+            Operation::GetLifecycle => self.get_lifecycle(request, authorized).await,
+            Operation::PutLifecycle => {
+                let document = document(request, authorized, body, watch).await?;
+                self.set_lifecycle(request.bucket(), &document).await?;
+                Ok(answer::empty(StatusCode::OK))
+            }
+            Operation::DeleteLifecycle => self.delete_lifecycle(request, authorized).await,
             Operation::GetLock => self.get_lock(request, authorized).await,
             Operation::PutLock => {
                 self.put_lock(request, &document(request, authorized, body, watch).await?).await

@@ -97,7 +97,6 @@ fn nothing_set(unset: Unset, id: Option<&str>) -> Result<String, Failure> {
             return Ok(one("RequestPaymentConfiguration", "Payer", "BucketOwner"));
         }
         Unset::Encryption => Code::ServerSideEncryptionConfigurationNotFound,
-        Unset::Lifecycle => Code::NoSuchLifecycleConfiguration,
         Unset::Replication => Code::ReplicationConfigurationNotFound,
         Unset::Website => Code::NoSuchWebsiteConfiguration,
     };
@@ -200,7 +199,7 @@ mod tests {
     #[test]
     fn what_is_not_set_can_be_removed_and_not_set() {
         let world = world();
-        for name in ["encryption", "lifecycle", "replication", "website"] {
+        for name in ["encryption", "replication", "website"] {
             let target = format!("/bucket?{name}");
             assert_eq!(world.ask("DELETE", &target, &[], b"").status, 204, "{name}");
             let absent = world.ask("DELETE", &format!("/absent?{name}"), &[], b"");

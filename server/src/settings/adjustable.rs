@@ -12,6 +12,7 @@ use super::Stored;
 use crate::config::{scrub, upload_rest};
 use crate::environment::Environment;
 use crate::events;
+use crate::node::expiry::ExpiryPace;
 use crate::node::upkeep::UploadRest;
 use crate::object::ClassParity;
 use crate::refusal::Refusal;
@@ -30,6 +31,7 @@ pub struct Adjustable {
     pub upload_rest: UploadRest,
     /// `None`: drives are not scrubbed.
     pub scrub: Option<Pace>,
+    pub expiry: ExpiryPace,
     /// Requests of S3 that all nodes together serve at once. `None`: any number.
     pub requests_max: Option<NonZero<usize>>,
     /// Pages of these may use the server from a browser.
@@ -61,6 +63,9 @@ impl Adjustable {
             parity: parity.collect::<Result<_, _>>()?,
             upload_rest: upload_rest(environment)?,
             scrub: scrub::pace(environment)?,
+            expiry: ExpiryPace::of_speed(
+                environment.get("SCANNER_SPEED").map_or("", |one| one.value),
+            ),
             requests_max: requests_max.and_then(NonZero::new),
             origins: origins.map_or_else(Origins::default, |one| Origins::parse(one.value)),
             region: region.map(|region| region.value.to_owned()),

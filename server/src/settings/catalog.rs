@@ -57,7 +57,7 @@ const fn retired(key: &'static str) -> Setting {
 }
 
 const NO_REPLICATION: &str = "buckets are not replicated";
-const NO_LIFECYCLE: &str = "there are no lifecycle rules";
+const NO_TIERS: &str = "there are no tiers";
 const NO_EVENTS: &str = "the scrub makes no events";
 const NO_JOBS: &str = "there are no batch jobs";
 const MAKES_WAY: &str = "the scrub makes way by how long its reads take; see scanner speed";
@@ -132,7 +132,7 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
                 .of(OneOf(&["slow", "fast", "auto"])),
             idle("replication_max_workers", "500", NO_REPLICATION).of(Count),
             idle("replication_max_lrg_workers", "10", NO_REPLICATION).of(Count),
-            idle("transition_workers", "100", NO_LIFECYCLE).of(Count),
+            idle("transition_workers", "100", NO_TIERS).of(Count),
             here(
                 "stale_uploads_cleanup_interval",
                 "6h",
@@ -185,7 +185,7 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
     },
     Subsystem {
         name: "scanner",
-        description: "how fast drives are verified",
+        description: "how fast drives are verified and lifecycle rules applied",
         settings: &[
             here("speed", "default", "slowest, slow, default, fast or fastest")
                 .of(OneOf(&["fastest", "fast", "default", "slow", "slowest"])),
@@ -308,8 +308,8 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
         name: "ilm",
         description: "jobs of lifecycle rules",
         settings: &[
-            idle("transition_workers", "100", NO_LIFECYCLE).of(Count),
-            idle("expiration_workers", "100", NO_LIFECYCLE).of(Count),
+            idle("transition_workers", "100", NO_TIERS).of(Count),
+            idle("expiration_workers", "100", "expiry goes by scanner speed").of(Count),
         ],
     },
     Subsystem {

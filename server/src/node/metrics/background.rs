@@ -19,7 +19,7 @@ use super::{Figure, Teller, Text};
 use crate::node::host::Measured;
 use crate::node::hosts::Hosts;
 use crate::node::places::Places;
-use crate::object::Store;
+use crate::object::{ExpiryCounts, Store};
 
 /// For so long it is believed what a file system said.
 const INODES_KEPT: Duration = Duration::from_secs(10);
@@ -32,6 +32,7 @@ pub(in crate::node) struct Background {
     drives: BTreeMap<Seat, Drive>,
     sent_bytes: u64,
     received_bytes: u64,
+    expiry: ExpiryCounts,
     settled: u64,
     /// When a key was settled last, or else when the core began.
     settled_at: Moment,
@@ -48,6 +49,7 @@ impl Background {
         self.drives.extend(other.drives);
         self.sent_bytes += other.sent_bytes;
         self.received_bytes += other.received_bytes;
+        self.expiry.add(other.expiry);
         self.settled += other.settled;
         self.settled_at = self.settled_at.max(other.settled_at);
         self.surveyed = self.surveyed.take().or(other.surveyed);
@@ -97,6 +99,7 @@ impl Gauges {
             drives: drives.collect(),
             sent_bytes: link::bytes_sent(),
             received_bytes: link::bytes_received(),
+            expiry: self.store.expiry_counts(),
             settled,
             settled_at: settled_at.max(self.began),
             surveyed,
@@ -127,6 +130,11 @@ impl Teller<'_> {
             ("minio_inter_node_traffic_sent_bytes", "Bytes to other nodes.", all.sent_bytes),
             ("minio_inter_node_traffic_received_bytes", "Bytes from them.", all.received_bytes),
             ("basalt_settled_keys_total", "Keys that repair has left whole.", all.settled),
+            ("minio_node_ilm_versions_scanned", "Versions that rules judged.", all.expiry.judged),
+            ("basalt_lifecycle_expired_total", "Versions that they deleted.", all.expiry.expired),
+            ("basalt_lifecycle_aborted_total", "Uploads that they aborted.", all.expiry.aborted),
+            ("basalt_lifecycle_failures_total", "Steps left to a later pass.", all.expiry.failures),
+            ("basalt_lifecycle_passes_total", "Buckets gone through.", all.expiry.passes),
         ] {
             text.single(name, help, "counter", self.server, count);
         }

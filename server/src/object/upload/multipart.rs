@@ -32,7 +32,8 @@ use crate::object::key::register::Write;
 use crate::object::key::slot::Winner;
 use crate::object::list::Range;
 use crate::object::metadata::{
-    decode_checksums, encode_checksums, encode_checksums_and_parts, encode_metadata,
+    decode_checksums, decode_metadata, encode_checksums, encode_checksums_and_parts,
+    encode_metadata,
 };
 use crate::object::payload::manifest;
 use crate::object::payload::stage;
@@ -139,7 +140,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return Err(gone);
         }
         let checksums = staged.checksums;
-        Ok(Written { etag: fields.etag, version: fields.version, name: None, checksums, size })
+        let Fields { etag, version, modified_ms, .. } = fields;
+        Ok(Written { etag, version, name: None, checksums, size, modified_ms, tags: Vec::new() })
     }
 
     /// `claims` is what the request states of the whole object, checked against the result. Whoever meets
@@ -571,5 +573,7 @@ fn written(record: &Record, slot: Slot) -> Written {
         name: shown_name(slot, record),
         checksums: decode_checksums(record.checksums()).unwrap_or_default(),
         size: record.size(),
+        modified_ms: record.modified_ms(),
+        tags: decode_metadata(record.metadata()).unwrap_or_default().1,
     }
 }

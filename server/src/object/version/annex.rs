@@ -150,7 +150,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     /// Succeeds once no removal of the version that was weighed before this call can be decided any more. One that
     /// is archived and current is removed in the slot after the key's head, not in its archive: that slot is taken.
-    async fn fence_removals(&self, set: SetIndex, key: &Key, name: VersionName) -> Result<()> {
+    pub(in crate::object) async fn fence_removals(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        name: VersionName,
+    ) -> Result<()> {
         for _ in 0..ATTEMPTS {
             let read = self.read_key(set, key).await?;
             self.version_named(set, key, &read, name, false).await?.ok_or(Error::NoSuchVersion)?;

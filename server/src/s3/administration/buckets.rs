@@ -17,15 +17,18 @@ use crate::object::{self, Bucket, Versioning};
 use crate::s3::answer::Answer;
 use crate::s3::bucket_policy::POLICY;
 use crate::s3::configuration::Configuration;
-use crate::s3::error::Failure;
+use crate::s3::error::{Code, Failure};
 use crate::s3::events::Occasion;
 use crate::s3::lock::words::lock_document;
 use crate::s3::request::check_bucket_name;
 use crate::s3::tagging::BUCKET_TAGS;
-use crate::s3::{Server, versioning, xml};
+use crate::s3::{Server, lifecycle, versioning, xml};
 
 /// Of all documents together, unpacked.
 const BYTES_MAX: u64 = 64 << 20;
+
+const UNGUARDED: &str = "The rules were not taken: without the versioning or the object lock of the archive they \
+    would delete more than they did.";
 
 /// Documents that are kept as they are told.
 const KEPT: [(Document, &str); 5] = [
@@ -90,6 +93,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if let Some(lock) = bucket.lock {
             documents.push((path(Document::ObjectLock), lock_document(lock).into_bytes()));
         }
+        if let Some((_, rules)) = self.store().rules(&bucket.name).await? {
+            let text = lifecycle::document::write(&rules);
+            documents.push((path(Document::Lifecycle), text.into_bytes()));
+        }
         if bucket.quota_bytes.is_some() {
             documents.push((path(Document::Quota), quota::document(bucket.quota_bytes)));
         }
@@ -130,8 +137,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 continue;
             }
             documents.sort_by_key(|(document, _)| *document);
+            let mut is_unguarded = false;
             for (document, text) in documents {
-                let set = self.import_document(&bucket, document, text).await;
+                let set = match document {
+                    Document::Lifecycle if is_unguarded => {
+                        Err(Failure::new(Code::InvalidRequest, UNGUARDED))
+                    }
+                    _ => self.import_document(&bucket, document, text).await,
+                };
+                is_unguarded |=
+                    set.is_err() && matches!(document, Document::Versioning | Document::ObjectLock);
                 let why = set
                     .as_ref()
                     .err()
@@ -177,7 +192,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 self.configure_bucket(bucket, Configuration::PublicAccess, &text).await
             }
             Document::Notification => self.set_notification(bucket, &text).await,
-            Document::Lifecycle => lacks("Lifecycle of objects"),
+            Document::Lifecycle => self.set_lifecycle(bucket, &text).await,
             Document::Encryption => lacks("Encryption by the server"),
             Document::Quota => Ok(self.store().set_quota(bucket, quota::parse(&text)?).await?),
             Document::ObjectLock => self.import_lock(bucket, &text).await,

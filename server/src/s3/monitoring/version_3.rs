@@ -15,7 +15,7 @@ use crate::s3::error::Failure;
 /// all that begin so. The first that fits counts.
 type Renaming = (&'static str, &'static str);
 
-const GROUPS: [(&str, MetricsPage, &[Renaming]); 15] = [
+const GROUPS: [(&str, MetricsPage, &[Renaming]); 16] = [
     ("/api/requests", Node, &[("s3_requests_", ""), ("s3_traffic_", "traffic_")]),
     ("/audit", Node, &[("audit_", "")]),
     ("/bucket/api", Bucket, &[("bucket_requests_", ""), ("bucket_traffic_", "traffic_")]),
@@ -67,6 +67,7 @@ const GROUPS: [(&str, MetricsPage, &[Renaming]); 15] = [
     ),
     ("/logger/webhook", Node, &[("cluster_webhook_", "")]),
     ("/notification", Node, &[("notify_", "")]),
+    ("/ilm", Node, &[("node_ilm_", "")]),
     ("/scanner", Cluster, &[("node_scanner_", "")]),
     ("/system/cpu", Resource, &[("node_cpu_avg_load1", "load")]),
     (
@@ -107,8 +108,7 @@ const GROUPS: [(&str, MetricsPage, &[Renaming]); 15] = [
 /// Parity, which no page of version 2 has.
 const CONFIG: &str = "/cluster/config";
 /// Groups of which nothing is counted here. They are empty, so that a scrape of them is no alarm.
-const EMPTY: [&str; 5] =
-    ["/bucket/replication", "/cluster/iam", "/debug/go", "/ilm", "/replication"];
+const EMPTY: [&str; 4] = ["/bucket/replication", "/cluster/iam", "/debug/go", "/replication"];
 
 /// Those below a path; of one bucket, where it ends in one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 //! listing, reading, removing; then users and what belongs to them, and what happens on the server.
 
 mod identities;
+mod keeping;
 pub(crate) mod nodes;
 mod onlooking;
 

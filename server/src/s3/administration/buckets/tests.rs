@@ -94,8 +94,7 @@ fn each_document_is_told_of() {
     assert_eq!(world.ask("HEAD", "/one", &[], b"").status, 404);
     let told = import(&world, "", &packed);
     assert_eq!(told["one"]["notification"], json!({"isSet": true}));
-    for (item, word) in [("lifecycle", "not implemented"), ("quota", "quota"), ("policy", "policy")]
-    {
+    for (item, word) in [("lifecycle", "Status"), ("quota", "quota"), ("policy", "policy")] {
         let error = told["one"][item]["error"].as_str().expect("it fails");
         assert!(error.contains(word), "{error}");
     }
@@ -125,4 +124,25 @@ fn what_minio_writes_of_a_private_bucket_is_taken_without_complaint() {
     let packed = archive::write(texts.map(|(path, text)| (path.to_owned(), text.into())));
     let told = import(&world(), "", &packed).to_string();
     assert!(told.contains("plain") && !told.contains("error"), "{told}");
+}
+
+#[test]
+fn lock_and_rules_move_and_no_archive_takes_a_lock_away() {
+    let lock: &[u8] = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+        </ObjectLockConfiguration>";
+    let rules: &[u8] = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Expiration><Days>7</Days>\
+        </Expiration></Rule><ExpiryUpdatedAt>2025-01-01T10:00:00Z</ExpiryUpdatedAt></LifecycleConfiguration>";
+    let beside_rules = |other| {
+        let texts = [("lake/lifecycle.xml", rules), other];
+        archive::write(texts.map(|(path, text)| (path.to_owned(), text.to_vec())))
+    };
+    let (from, to) = (world(), world());
+    import(&from, "", &beside_rules(("lake/object-lock.xml", lock)));
+    import(&to, "", &archive::write(export(&from, "")));
+    assert_eq!(to.ask("GET", "/lake?lifecycle", &[], b"").element("Days"), "7");
+    let told = import(&to, "", &beside_rules(("lake/versioning.xml", VERSIONING)));
+    for item in ["versioning", "lifecycle"] {
+        assert!(told["lake"][item]["error"].is_string(), "{told}");
+    }
+    assert_eq!(to.ask("GET", "/lake?object-lock", &[], b"").status, 200);
 }

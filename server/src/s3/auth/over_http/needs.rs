@@ -47,6 +47,7 @@ const CASES: &[Case] = &[
     case(&["PutBucketOwnershipControls"], "PUT", "/bucket?ownershipControls"),
     case(&["PutBucketOwnershipControls"], "DELETE", "/bucket?ownershipControls"),
     case(&["GetLifecycleConfiguration"], "GET", "/bucket?lifecycle"),
+    case(&["PutLifecycleConfiguration"], "PUT", "/bucket?lifecycle"),
     case(&["PutLifecycleConfiguration"], "DELETE", "/bucket?lifecycle"),
     case(&["GetEncryptionConfiguration"], "GET", "/bucket?encryption"),
     case(&["DeleteBucketWebsite"], "DELETE", "/bucket?website"),

@@ -6,7 +6,7 @@ use std::thread;
 
 use anyhow::{Context, Result, ensure};
 
-use super::Mc;
+use super::{Mc, keeping};
 use crate::clients::job::Job;
 use crate::clients::report::Checks;
 
@@ -23,6 +23,8 @@ pub(crate) fn run(job: &Job<'_>, endpoints: &[String; 4], checks: &mut Checks) {
     let nodes = Nodes { mc: &mc, endpoints };
     checks.check("every node tells of all", nodes.tell_of_all());
     checks.check("users and policies hold at every node", nodes.go_by_the_same_users());
+    checks.check("retention and legalhold", keeping::lock(&mc));
+    checks.check("ilm rule, and what it expires", keeping::expire(&mc));
     checks.check("settings hold at every node", nodes.go_by_the_same_settings());
     checks.check("requests of one node are seen at another", nodes.see_each_other());
 }

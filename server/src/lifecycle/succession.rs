@@ -1,0 +1,134 @@
+//! What is due among versions as a listing tells them: key by key, the newest first. It takes the same memory however
+//! many a key has.
+//!
+//! Invariants: nothing is due of a key whose current version was not seen. The current one comes last, and goes for good
+//! only when it is the last: no older version becomes current by a rule.
+
+use basalt_engine::units::OperationId;
+use bytes::Bytes;
+
+use super::{Expiration, Rule, Rules, after_days};
+use crate::object::{Tags, VersionName};
+
+/// A version as it was listed.
+#[derive(Clone, Debug)]
+pub struct Seen {
+    pub key: Bytes,
+    pub name: VersionName,
+    /// Of its record; a change of tags or protection makes another.
+    pub operation: OperationId,
+    pub modified_ms: u64,
+    /// `None`: it is a delete marker.
+    pub size: Option<u64>,
+    pub tags: Tags,
+    pub is_current: bool,
+    pub is_protected: bool,
+}
+
+/// A version that is to go, if it still has that record and that standing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Due {
+    pub key: Bytes,
+    pub name: VersionName,
+    pub operation: OperationId,
+    pub standing: Standing,
+}
+
+/// Where a version stands among those of its key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Standing {
+    /// It is deleted as by a request that names no version. In every other standing it is removed for good.
+    Current,
+    /// It is the only one.
+    Alone,
+    /// It is not current, and this newer one is there.
+    Behind(VersionName),
+    /// It is not current, and this very record is.
+    Under(OperationId),
+}
+
+/// The versions of one key that were seen so far.
+#[derive(Default)]
+pub struct Succession(Option<OpenKey>);
+
+struct OpenKey {
+    current: Seen,
+    fate: Fate,
+    /// The time of the version that was seen last.
+    successor_ms: u64,
+    /// How many stay beside the current one.
+    kept: u32,
+}
+
+/// Of a current version. Where rules differ, the later of these wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fate {
+    Stays,
+    IsDeleted,
+    GoesIfAlone,
+    TakesAll,
+}
+
+impl Succession {
+    /// Takes the next version, and answers what is known to be due with that: it, or the current one of the key before.
+    pub fn see(&mut self, rules: &Rules, seen: Seen, now_ms: u64) -> Option<Due> {
+        let rules =
+            rules.enabled().filter(|rule| rule.filter.holds(&seen.key, seen.size, &seen.tags));
+        if seen.is_current {
+            let ended = self.end().filter(|due| due.key != seen.key);
+            let fate = rules.map(|rule| fate(rule, &seen, now_ms)).max().unwrap_or(Fate::Stays);
+            self.0 = Some(OpenKey { successor_ms: seen.modified_ms, current: seen, fate, kept: 0 });
+            return ended;
+        }
+        let Some(open) = self.0.as_mut().filter(|open| open.current.key == seen.key) else {
+            return self.end();
+        };
+        // The clocks of two writers may differ.
+        let since_ms =
+            std::mem::replace(&mut open.successor_ms, seen.modified_ms).max(seen.modified_ms);
+        let is_due = rules.filter_map(|rule| rule.noncurrent).any(|limit| {
+            open.kept >= limit.newer
+                && (limit.days == 0 || after_days(since_ms, limit.days) <= now_ms)
+        });
+        let standing = match open.fate {
+            _ if seen.is_protected => None,
+            Fate::TakesAll => Some(Standing::Under(open.current.operation)),
+            _ => is_due.then_some(Standing::Behind(open.current.name)),
+        };
+        open.kept = open.kept.saturating_add(standing.is_none().into());
+        standing.map(|standing| seen.due(standing))
+    }
+
+    /// The key has no more versions.
+    pub fn end(&mut self) -> Option<Due> {
+        let OpenKey { current, fate, kept, .. } = self.0.take()?;
+        match fate {
+            Fate::Stays => None,
+            Fate::IsDeleted => Some(current.due(Standing::Current)),
+            Fate::GoesIfAlone | Fate::TakesAll => {
+                (kept == 0 && !current.is_protected).then(|| current.due(Standing::Alone))
+            }
+        }
+    }
+}
+
+impl Seen {
+    fn due(self, standing: Standing) -> Due {
+        Due { key: self.key, name: self.name, operation: self.operation, standing }
+    }
+}
+
+/// By one rule whose filter holds.
+fn fate(rule: &Rule, current: &Seen, now_ms: u64) -> Fate {
+    use Expiration::{AllVersionsDays, DateMs, Days, LoneMarker};
+    let have_passed = |days| after_days(current.modified_ms, days) <= now_ms;
+    match (current.size, rule.expiration) {
+        (None, _) if rule.deleted_days.is_some_and(have_passed) => Fate::TakesAll,
+        (None, Some(LoneMarker(true))) => Fate::GoesIfAlone,
+        (None, Some(Days(days) | AllVersionsDays(days))) if have_passed(days) => Fate::GoesIfAlone,
+        (Some(_), Some(AllVersionsDays(days))) if have_passed(days) => Fate::TakesAll,
+        (Some(_), Some(Days(days))) if have_passed(days) => Fate::IsDeleted,
+        (Some(_), Some(DateMs(date_ms))) if date_ms <= now_ms => Fate::IsDeleted,
+        _ => Fate::Stays,
+    }
+}

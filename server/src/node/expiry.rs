@@ -1,0 +1,115 @@
+//! When buckets are gone through for what their lifecycle rules make due, and by whom: the node that has the first drive
+//! of the first set that answers. Buckets take turns page by page, so that none waits for a large one.
+//!
+//! Nothing that is safe depends on the pauses, or on there being only one who does it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+
+use super::upkeep::{Seats, has_first_that_answers};
+use crate::object::bucket::SYSTEM_SET;
+use crate::object::{Deleted, Deletion, Edition, Error, Pass, Result, Step, Store};
+use crate::settings::adjustable::rest_for;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ExpiryPace {
+    /// Between two looks at which buckets have rules. With each, those that have no pass under way begin one.
+    interval: Duration,
+    /// The rest after a page is so many times as long as it took to list and judge.
+    rest_factor: u32,
+}
+
+impl Default for ExpiryPace {
+    fn default() -> Self {
+        Self::of_speed("default")
+    }
+}
+
+impl ExpiryPace {
+    /// By MinIO's word for its scanner.
+    pub fn of_speed(word: &str) -> Self {
+        let (seconds, rest_factor) = match word.trim() {
+            "fastest" => (1, 0),
+            "fast" => (10, 3),
+            "slow" => (300, 30),
+            "slowest" => (1800, 100),
+            _ => (60, 10),
+        };
+        Self { interval: Duration::from_secs(seconds), rest_factor }
+    }
+}
+
+/// The passes that are under way, by bucket and rules.
+type Passes<M, R> = BTreeMap<(String, Edition), Pass<M, R>>;
+
+/// Runs for as long as the core does. `seats` are those of the first set.
+pub async fn expire_forever<M: Mailbox, R: Runtime>(
+    store: Store<M, R>,
+    seats: Seats,
+    setting: impl Fn() -> ExpiryPace,
+    announce: impl AsyncFn(&str, &Deletion, Deleted),
+) {
+    let (runtime, mut passes) = (store.runtime(), Passes::new());
+    let mut looked = runtime.now();
+    loop {
+        let pace = setting();
+        let left = pace.interval.saturating_sub(runtime.now().since(looked));
+        if left.is_zero() {
+            passes = renewed(&store, &seats, passes).await;
+            looked = runtime.now();
+        } else if passes.is_empty() {
+            rest_for(runtime, left, || setting() != pace).await;
+        }
+        for (name, mut pass) in std::mem::take(&mut passes) {
+            let Some(step) = noted(&store, &name.0, pass.step().await) else { continue };
+            let Step { expired, looked, is_last } = step;
+            for (deletion, deleted) in expired {
+                announce(&name.0, &deletion, deleted).await;
+            }
+            if !is_last {
+                passes.insert(name, pass);
+            }
+            let rest = (looked * pace.rest_factor).min(pace.interval);
+            rest_for(runtime, rest, || setting() != pace).await;
+        }
+    }
+}
+
+/// One for each bucket that has rules, if this node is to go through them.
+async fn renewed<M: Mailbox, R: Runtime>(
+    store: &Store<M, R>,
+    seats: &Seats,
+    mut under_way: Passes<M, R>,
+) -> Passes<M, R> {
+    // That the first set cannot be read is logged by who watches its drives.
+    let buckets = store.buckets().await.unwrap_or_default();
+    let ruled: Vec<_> =
+        buckets.into_iter().filter_map(|bucket| Some((bucket.name, bucket.rules?))).collect();
+    let mut passes = Passes::new();
+    if ruled.is_empty() || !has_first_that_answers(store, SYSTEM_SET, seats).await {
+        return passes;
+    }
+    for name in ruled {
+        let pass = match under_way.remove(&name) {
+            None => noted(store, &name.0, Pass::begin(store, &name.0).await).flatten(),
+            pass => pass,
+        };
+        passes.extend(pass.map(|pass| (name, pass)));
+    }
+    passes
+}
+
+fn noted<M: Mailbox, R: Runtime, T>(
+    store: &Store<M, R>,
+    bucket: &str,
+    outcome: Result<T>,
+) -> Option<T> {
+    if let Some(error) = outcome.as_ref().err().filter(|error| **error != Error::NoSuchBucket) {
+        tracing::warn!(bucket, %error, "lifecycle rules were not applied; it is tried again");
+        store.count_expiry(|counts| counts.failures += 1);
+    }
+    outcome.ok()
+}

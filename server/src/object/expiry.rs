@@ -1,0 +1,239 @@
+//! A pass over one bucket, a page at a time, that removes what its lifecycle rules make due: versions, then uploads.
+//!
+//! A listing only proposes. Each removal reads the bucket to see that the rules still count, and is conditional on the
+//! record that was judged and on its standing. So a pass may stop anywhere, and several may run at once.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Moment, Runtime};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use super::api::{
+    Bucket, Condition, Deleted, Deletion, ListUploads, ListVersions, ListedUpload, ListedVersion,
+    UploadsFrom, VersionsFrom,
+};
+use super::bucket::rules::Edition;
+use super::error::{Error, Result};
+use super::store::Store;
+use super::version::annex::check_removal;
+use crate::lifecycle::{Due, Rules, Seen, Standing, Succession};
+
+const PAGE: u32 = 500;
+const KEYS_IN_FLIGHT: usize = 32;
+/// The setting with the key that a long pass has come to. Whoever begins next goes on behind it, so that restarts and
+/// new rules do not keep the end of a large bucket waiting for ever.
+const BOOKMARK: &str = "lifecycle-bookmark";
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What the passes of a core have done.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct ExpiryCounts {
+    pub judged: u64,
+    pub expired: u64,
+    pub aborted: u64,
+    pub failures: u64,
+    pub passes: u64,
+}
+
+impl ExpiryCounts {
+    pub fn add(&mut self, other: Self) {
+        self.judged += other.judged;
+        self.expired += other.expired;
+        self.aborted += other.aborted;
+        self.failures += other.failures;
+        self.passes += other.passes;
+    }
+}
+
+/// What became of one page.
+#[derive(Default)]
+pub struct Step {
+    pub expired: Vec<(Deletion, Deleted)>,
+    /// How long it took to find out what is due.
+    pub looked: Duration,
+    pub is_last: bool,
+}
+
+pub struct Pass<M: Mailbox, R: Runtime> {
+    store: Store<M, R>,
+    bucket: String,
+    edition: Edition,
+    rules: Rc<Rules>,
+    page: u32,
+    /// Those that are not done yet.
+    prefixes: VecDeque<Bytes>,
+    /// Within the first of them.
+    after: Option<VersionsFrom>,
+    succession: Succession,
+    uploads_after: Option<UploadsFrom>,
+    bookmarked: Moment,
+}
+
+impl<M: Mailbox, R: Runtime> Pass<M, R> {
+    /// `None` where the bucket has no rules.
+    pub async fn begin(store: &Store<M, R>, bucket: &str) -> Result<Option<Self>> {
+        let Some((edition, rules)) = store.rules(bucket).await? else { return Ok(None) };
+        let bookmark = store.bucket_setting(bucket, BOOKMARK).await?;
+        let mut prefixes: VecDeque<Bytes> =
+            rules.prefixes().into_iter().map(|prefix| prefix.to_owned().into()).collect();
+        if let Some(key) = &bookmark {
+            prefixes.retain(|prefix| prefix > key || key.starts_with(prefix));
+        }
+        let within =
+            bookmark.filter(|key| prefixes.front().is_some_and(|first| key.starts_with(first)));
+        Ok(Some(Self {
+            store: store.clone(),
+            bucket: bucket.to_owned(),
+            edition,
+            rules,
+            page: PAGE,
+            prefixes,
+            after: within.map(VersionsFrom::Key),
+            succession: Succession::default(),
+            uploads_after: None,
+            bookmarked: store.runtime().now(),
+        }))
+    }
+
+    /// After a failure the pass is not to be used any more.
+    pub async fn step(&mut self) -> Result<Step> {
+        let Some(prefix) = self.prefixes.front().cloned() else {
+            let is_last = !self.rules.are_about_uploads() || self.abort_uploads().await?;
+            if is_last {
+                self.store.set_bucket_setting(&self.bucket, BOOKMARK, None).await?;
+                self.store.count_expiry(|counts| counts.passes += 1);
+            }
+            return Ok(Step { is_last, ..Step::default() });
+        };
+        self.leave_bookmark().await;
+        let began = self.store.runtime().now();
+        let dues = self.judge(prefix).await?;
+        let looked = self.store.runtime().now().since(began);
+        Ok(Step { expired: self.expire(&dues).await, looked, is_last: false })
+    }
+
+    async fn leave_bookmark(&mut self) {
+        let (bucket, now) = (&self.bucket, self.store.runtime().now());
+        let Some(VersionsFrom::Version(key, _)) = &self.after else { return };
+        if now.since(self.bookmarked) < BOOKMARK_INTERVAL {
+            return;
+        }
+        self.bookmarked = now;
+        // Drives that are too full for it need the pass all the more.
+        if let Err(error) = self.store.set_bucket_setting(bucket, BOOKMARK, Some(key.clone())).await
+        {
+            tracing::debug!(bucket, %error, "no bookmark of the lifecycle pass was left");
+        }
+    }
+
+    /// What is due on the next page.
+    async fn judge(&mut self, prefix: Bytes) -> Result<Vec<Due>> {
+        let (bucket, after) = (self.bucket.clone(), self.after.clone());
+        let list = ListVersions { bucket, prefix, delimiter: None, after, limit: self.page };
+        let listing = self.store.list_versions(list).await?;
+        self.store.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
+        let now_ms = self.store.runtime().wall().0;
+        let versions = listing.entries.into_iter().filter_map(|entry| seen(entry, now_ms));
+        let mut dues: Vec<Due> =
+            versions.filter_map(|seen| self.succession.see(&self.rules, seen, now_ms)).collect();
+        self.after = listing.next;
+        if self.after.is_none() {
+            dues.extend(self.succession.end());
+            self.prefixes.pop_front();
+        }
+        Ok(dues)
+    }
+
+    async fn expire(&self, dues: &[Due]) -> Vec<(Deletion, Deleted)> {
+        let keys: Vec<&[Due]> = dues.chunk_by(|one, next| one.key == next.key).collect();
+        let mut expired = Vec::new();
+        for keys in keys.chunks(KEYS_IN_FLIGHT) {
+            let done = join_all(keys.iter().map(|dues| self.expire_of_key(dues))).await;
+            expired.extend(done.into_iter().flatten());
+        }
+        self.store.count_expiry(|counts| counts.expired += expired.len() as u64);
+        expired
+    }
+
+    /// In order, up to the first that stays.
+    async fn expire_of_key(&self, dues: &[Due]) -> Vec<(Deletion, Deleted)> {
+        let mut expired = Vec::new();
+        for due in dues {
+            let version = (due.standing != Standing::Current).then_some(due.name);
+            let condition = Condition::Record(due.operation);
+            let deletion = Deletion { key: due.key.clone(), version, condition, may_govern: false };
+            let expiring = async {
+                self.store
+                    .delete_in(&self.ruled_bucket().await?, &deletion, Some(due.standing))
+                    .await
+            };
+            let Some(deleted) = self.noted(&due.key, expiring.await) else { break };
+            expired.push((deletion, deleted));
+        }
+        expired
+    }
+
+    /// Those of the next page. Answers whether it was the last.
+    async fn abort_uploads(&mut self) -> Result<bool> {
+        let (bucket, prefix, after) =
+            (self.bucket.clone(), Bytes::new(), self.uploads_after.take());
+        let list = ListUploads { bucket, prefix, delimiter: None, after, limit: self.page };
+        let listing = self.store.list_uploads(list).await?;
+        let now_ms = self.store.runtime().wall().0;
+        for entry in listing.entries {
+            let ListedUpload::Upload(upload) = entry else { continue };
+            if !self.rules.is_upload_due(&upload.key, upload.begun_ms, now_ms) {
+                continue;
+            }
+            let aborting = async {
+                self.ruled_bucket().await?;
+                self.store.abort_upload(&self.bucket, &upload.key, &upload.id).await
+            };
+            if self.noted(&upload.key, Box::pin(aborting).await).is_some() {
+                self.store.count_expiry(|counts| counts.aborted += 1);
+            }
+        }
+        self.uploads_after = listing.next;
+        Ok(self.uploads_after.is_none())
+    }
+
+    /// The bucket as it is now, if these are still its rules.
+    async fn ruled_bucket(&self) -> Result<Bucket> {
+        let bucket = self.store.bucket(&self.bucket).await?;
+        if bucket.rules == Some(self.edition) { Ok(bucket) } else { Err(Error::PreconditionFailed) }
+    }
+
+    /// Counts a failure. That something has changed since it was judged is none.
+    fn noted<T>(&self, key: &Bytes, outcome: Result<T>) -> Option<T> {
+        use Error::{NoSuchBucket, NoSuchKey, NoSuchUpload, PreconditionFailed};
+        match &outcome {
+            Ok(_) | Err(PreconditionFailed | NoSuchKey | NoSuchUpload | NoSuchBucket) => {}
+            Err(error) => {
+                tracing::debug!(bucket = self.bucket, ?key, %error, "what is due is left to the next pass");
+                self.store.count_expiry(|counts| counts.failures += 1);
+            }
+        }
+        outcome.ok()
+    }
+}
+
+fn seen(entry: ListedVersion, now_ms: u64) -> Option<Seen> {
+    let ListedVersion::Version { object, name, is_latest, is_marker } = entry else { return None };
+    Some(Seen {
+        name,
+        operation: object.operation,
+        modified_ms: object.modified_ms,
+        size: (!is_marker).then_some(object.size),
+        tags: object.attributes().1,
+        is_current: is_latest,
+        is_protected: check_removal(object.protection, false, now_ms).is_err(),
+        key: object.key,
+    })
+}
+
+#[cfg(test)]
+mod tests;

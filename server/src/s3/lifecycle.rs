@@ -1,0 +1,97 @@
+//! The lifecycle rules of a bucket, and what answers tell of when an object expires.
+
+pub(super) mod document;
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use http::{HeaderName, StatusCode};
+
+use super::answer::{self, Answer};
+use super::auth::Authorized;
+use super::error::{Code, Failure};
+use super::request::Request;
+use super::{Server, date, encoded};
+use crate::lifecycle::{Rule, Rules};
+use crate::object::{ObjectInfo, Tags, Written};
+
+const EXPIRATION: HeaderName = HeaderName::from_static("x-amz-expiration");
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    pub(super) async fn get_lifecycle(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer<M, R>, Failure> {
+        let rules = self.store().rules(request.bucket()).await?;
+        let (_, rules) = rules.ok_or_else(|| Failure::of(Code::NoSuchLifecycleConfiguration))?;
+        Ok(answer::xml(document::write(&rules)))
+    }
+
+    pub(super) async fn set_lifecycle(&self, bucket: &str, text: &[u8]) -> Result<(), Failure> {
+        let has_lock = self.store().bucket(bucket).await?.lock.is_some();
+        let mut rules = document::parse(text)?;
+        if has_lock && rules.0.iter().any(Rule::takes_all_versions) {
+            let text = "ExpiredObjectAllVersions and DelMarkerExpiration cannot be used in a bucket with object lock.";
+            return Err(Failure::new(Code::InvalidArgument, text));
+        }
+        for rule in rules.0.iter_mut().filter(|rule| rule.id.is_empty()) {
+            rule.id = format!("{:032x}", self.inner.runtime.random_u128());
+        }
+        Ok(self.store().set_rules(bucket, Some(&rules)).await?)
+    }
+
+    pub(super) async fn delete_lifecycle(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer<M, R>, Failure> {
+        self.store().set_rules(request.bucket(), None).await?;
+        Ok(answer::empty(StatusCode::NO_CONTENT))
+    }
+
+    /// In the answer to a read. A version that is named may not be current, and nothing is told of it.
+    pub(super) async fn tell_expiry(
+        &self,
+        answer: &mut Answer<M, R>,
+        request: &Request,
+        info: &ObjectInfo,
+    ) {
+        if request.parameter("versionId").is_none()
+            && let Some(rules) = self.store().rules_to_tell(request.bucket()).await
+            && let Some(told) = expiry(&rules, request, info.size, &info.tags, info.modified_ms)
+        {
+            answer::set(answer, EXPIRATION, &told);
+        }
+    }
+
+    /// In the answer to a write.
+    pub(super) async fn tell_written_expiry(
+        &self,
+        answer: &mut Answer<M, R>,
+        request: &Request,
+        written: &Written,
+    ) {
+        if let Some(rules) = self.store().rules_to_tell(request.bucket()).await
+            && let Some(told) =
+                expiry(&rules, request, written.size, &written.tags, written.modified_ms)
+        {
+            answer::set(answer, EXPIRATION, &told);
+        }
+    }
+}
+
+fn expiry(
+    rules: &Rules,
+    request: &Request,
+    size: u64,
+    tags: &Tags,
+    modified_ms: u64,
+) -> Option<String> {
+    let (expiry_ms, id) = rules.expiry(request.key(), size, tags, modified_ms)?;
+    let is_plain = id.bytes().all(|byte| (b' '..=b'~').contains(&byte) && byte != b'"');
+    let id = if is_plain { id.to_owned() } else { encoded(id) };
+    Some(format!("expiry-date=\"{}\", rule-id=\"{id}\"", date::http(expiry_ms)))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,238 @@
+//! Lifecycle rules as XML.
+//!
+//! Invariant: nothing in a rule is passed over. An element that is unknown, repeated or misplaced may be the one that was
+//! to keep objects from being deleted, so it fails the whole document.
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
+
+use crate::lifecycle::{Expiration, Filter, Noncurrent, Rule, Rules};
+use crate::object::DAY_MS;
+use crate::s3::date;
+use crate::s3::error::{Code, Failure};
+use crate::s3::request::check_key;
+use crate::s3::xml::{self, Element, Writer, malformed};
+
+const RULES_MAX: usize = 1000;
+const ID_BYTES_MAX: usize = 255;
+
+const ROOT: &str = "LifecycleConfiguration";
+const LARGER: &str = "ObjectSizeGreaterThan";
+const SMALLER: &str = "ObjectSizeLessThan";
+const LONE_MARKER: &str = "ExpiredObjectDeleteMarker";
+const ALL_VERSIONS: &str = "ExpiredObjectAllVersions";
+const NONCURRENT: &str = "NoncurrentVersionExpiration";
+const NEWER: &str = "NewerNoncurrentVersions";
+const DELETED: &str = "DelMarkerExpiration";
+const UPLOADS: &str = "AbortIncompleteMultipartUpload";
+const ACTIONS: [&str; 4] = ["Expiration", NONCURRENT, DELETED, UPLOADS];
+const TRANSITIONS: [&str; 2] = ["Transition", "NoncurrentVersionTransition"];
+
+fn invalid<T>(text: impl Into<String>) -> Result<T, Failure> {
+    Err(Failure::new(Code::InvalidArgument, text.into()))
+}
+
+pub(super) fn parse(document: &[u8]) -> Result<Rules, Failure> {
+    // Some SDKs call it by the name of its type.
+    let root = xml::parse(document, ROOT)
+        .or_else(|_| xml::parse(document, "BucketLifecycleConfiguration"))?;
+    // MinIO exports when its rules were changed.
+    root.allow_only(&["ExpiryUpdatedAt"], &["Rule"])?;
+    if !(1..=RULES_MAX).contains(&root.all("Rule").count()) {
+        return invalid(format!("A lifecycle configuration has 1 to {RULES_MAX} rules."));
+    }
+    let rules = root.all("Rule").map(rule).collect::<Result<Vec<_>, _>>()?;
+    let mut ids = BTreeSet::new();
+    if !rules.iter().all(|rule| rule.id.is_empty() || ids.insert(&rule.id)) {
+        return invalid("Rule ID must be unique. Found same ID for more than one rule");
+    }
+    Ok(Rules(rules))
+}
+
+fn rule(element: &Element) -> Result<Rule, Failure> {
+    if TRANSITIONS.iter().any(|name| element.child(name).is_some()) {
+        let reason = "There are no tiers to move objects to; leave out the transitions.";
+        return Err(Failure::told(Code::InvalidStorageClass, "Invalid storage class.", reason));
+    }
+    element.allow_only(&[["ID", "Status", "Prefix", "Filter"], ACTIONS].concat(), &[])?;
+    let days_in = |action, name| element.child(action).map(|one| days(one, name)).transpose();
+    let rule = Rule {
+        id: element.leaf("ID")?.unwrap_or_default().to_owned(),
+        is_enabled: match element.leaf("Status")? {
+            Some("Enabled") => true,
+            Some("Disabled") => false,
+            _ => return Err(malformed("Status must be Enabled or Disabled")),
+        },
+        filter: filter(element)?,
+        expiration: element.child("Expiration").map(expiration).transpose()?,
+        noncurrent: element.child(NONCURRENT).map(noncurrent).transpose()?,
+        deleted_days: days_in(DELETED, "Days")?,
+        upload_days: days_in(UPLOADS, "DaysAfterInitiation")?,
+    };
+    if rule.id.len() > ID_BYTES_MAX {
+        return invalid(format!("The ID of a rule has at most {ID_BYTES_MAX} bytes."));
+    }
+    if ACTIONS.iter().all(|name| element.child(name).is_none()) {
+        return invalid("At least one action needs to be specified in a rule");
+    }
+    if rule.deleted_days.or(rule.upload_days).is_some() && !rule.filter.is_of_keys_alone() {
+        return invalid(format!("{DELETED} and {UPLOADS} cannot be filtered by tags or sizes."));
+    }
+    Ok(rule)
+}
+
+fn filter(rule: &Element) -> Result<Filter, Failure> {
+    let bare = rule.leaf("Prefix")?;
+    let mut filter = match rule.child("Filter") {
+        None => Filter { is_bare: bare.is_some(), ..Filter::default() },
+        Some(outer) => match outer.child("And") {
+            None => conditions(outer)?,
+            Some(inner) => outer.allow_only(&["And"], &[]).and_then(|()| conditions(inner))?,
+        },
+    };
+    // minio-go writes an empty filter beside the prefix of a rule.
+    if let Some(prefix) = bare.filter(|prefix| !prefix.is_empty()) {
+        if !filter.prefix.is_empty() || !filter.is_of_keys_alone() {
+            return Err(malformed("a Rule has either a Prefix or a Filter"));
+        }
+        filter = Filter { prefix: prefix.to_owned(), is_bare: true, ..filter };
+    }
+    check_key(filter.prefix.as_bytes())?;
+    Ok(filter)
+}
+
+/// Several all have to hold even without an `And`, as MinIO writes a size beside a prefix.
+fn conditions(element: &Element) -> Result<Filter, Failure> {
+    element.allow_only(&["Prefix", LARGER, SMALLER], &["Tag"])?;
+    let filter = Filter {
+        prefix: element.leaf("Prefix")?.unwrap_or_default().to_owned(),
+        tags: element.all("Tag").map(tag).collect::<Result<_, _>>()?,
+        larger_than: value(element, LARGER)?,
+        smaller_than: value(element, SMALLER)?,
+        is_bare: false,
+    };
+    let mut keys = BTreeSet::new();
+    if !filter.tags.iter().all(|(key, _)| keys.insert(key)) {
+        return invalid("Duplicate Tag Keys are not allowed.");
+    }
+    if filter.smaller_than.is_some_and(|bound| bound <= filter.larger_than.unwrap_or(0)) {
+        return invalid(format!("{SMALLER} must be above zero, and above {LARGER}."));
+    }
+    Ok(filter)
+}
+
+fn tag(element: &Element) -> Result<(String, String), Failure> {
+    element.allow_only(&["Key", "Value"], &[])?;
+    let key = element.leaf("Key")?.filter(|key| !key.is_empty());
+    let key = key.ok_or_else(|| malformed("a Tag without a Key"))?;
+    Ok((key.to_owned(), element.leaf("Value")?.unwrap_or_default().to_owned()))
+}
+
+fn expiration(element: &Element) -> Result<Expiration, Failure> {
+    element.allow_only(&["Days", "Date", LONE_MARKER, ALL_VERSIONS], &[])?;
+    let takes_all = value(element, ALL_VERSIONS)?.unwrap_or(false);
+    match (value(element, "Days")?, element.leaf("Date")?, value(element, LONE_MARKER)?, takes_all)
+    {
+        (Some(0), ..) => invalid("'Days' for Expiration action must be a positive integer"),
+        (Some(days), None, None | Some(false), false) => Ok(Expiration::Days(days)),
+        (Some(days), None, None | Some(false), true) => Ok(Expiration::AllVersionsDays(days)),
+        // Not the first of 1970, which is what programs write for a date that was never set.
+        (None, Some(text), None | Some(false), false) => match date::parse_iso(text) {
+            Some(ms) if ms > 0 && ms % DAY_MS == 0 => Ok(Expiration::DateMs(ms)),
+            _ => {
+                invalid("'Date' must be at midnight GMT, in ISO 8601 format, and after 1970-01-01.")
+            }
+        },
+        (None, None, Some(goes), false) => Ok(Expiration::LoneMarker(goes)),
+        _ => invalid(format!(
+            "Expiration has one of Days, Date and {LONE_MARKER}; {ALL_VERSIONS} needs Days."
+        )),
+    }
+}
+
+fn noncurrent(element: &Element) -> Result<Noncurrent, Failure> {
+    element.allow_only(&["NoncurrentDays", NEWER], &[])?;
+    match (value(element, "NoncurrentDays")?.unwrap_or(0), value(element, NEWER)?.unwrap_or(0)) {
+        (0, 0) => invalid(format!("NoncurrentDays or {NEWER} must be a positive integer.")),
+        (days, newer) => Ok(Noncurrent { days, newer }),
+    }
+}
+
+/// Of an action that says nothing else.
+fn days(action: &Element, name: &str) -> Result<u32, Failure> {
+    action.allow_only(&[name], &[])?;
+    match value(action, name)? {
+        None | Some(0) => invalid(format!("{name} of {} must be a positive integer.", action.name)),
+        Some(days) => Ok(days),
+    }
+}
+
+fn value<T: FromStr>(element: &Element, name: &str) -> Result<Option<T>, Failure> {
+    let value = element.leaf(name)?.map(|text| text.trim().parse()).transpose();
+    value.or_else(|_| invalid(format!("{name} of {} has no valid value.", element.name)))
+}
+
+pub(in crate::s3) fn write(rules: &Rules) -> String {
+    let mut xml = Writer::s3(ROOT);
+    for rule in &rules.0 {
+        xml.element("Rule", |xml| write_rule(xml, rule));
+    }
+    xml.finish()
+}
+
+fn write_rule(xml: &mut Writer, rule: &Rule) {
+    xml.text("ID", &rule.id);
+    xml.text("Status", if rule.is_enabled { "Enabled" } else { "Disabled" });
+    write_filter(xml, &rule.filter);
+    if let Some(expiration) = rule.expiration {
+        xml.element("Expiration", |xml| match expiration {
+            Expiration::Days(days) => xml.number("Days", days.into()),
+            Expiration::AllVersionsDays(days) => {
+                xml.number("Days", days.into());
+                xml.flag(ALL_VERSIONS, true);
+            }
+            Expiration::DateMs(ms) => xml.text("Date", &date::iso(ms)),
+            Expiration::LoneMarker(goes) => xml.flag(LONE_MARKER, goes),
+        });
+    }
+    if let Some(Noncurrent { days, newer }) = rule.noncurrent {
+        xml.element(NONCURRENT, |xml| {
+            for (name, count) in [("NoncurrentDays", days), (NEWER, newer)] {
+                if count > 0 {
+                    xml.number(name, count.into());
+                }
+            }
+        });
+    }
+    if let Some(days) = rule.deleted_days {
+        xml.element(DELETED, |xml| xml.number("Days", days.into()));
+    }
+    if let Some(days) = rule.upload_days {
+        xml.element(UPLOADS, |xml| xml.number("DaysAfterInitiation", days.into()));
+    }
+}
+
+/// Several conditions always stand in an `And`: else clients that edit rules would send back only one of them.
+fn write_filter(xml: &mut Writer, filter: &Filter) {
+    let sizes = [(LARGER, filter.larger_than), (SMALLER, filter.smaller_than)];
+    let sizes = sizes.into_iter().filter_map(|(name, bound)| Some((name, bound?)));
+    let has_prefix = !filter.prefix.is_empty() || filter.is_of_keys_alone();
+    let count = usize::from(has_prefix) + filter.tags.len() + sizes.clone().count();
+    let conditions = |xml: &mut Writer| {
+        if has_prefix {
+            xml.text("Prefix", &filter.prefix);
+        }
+        for (key, value) in &filter.tags {
+            xml.element("Tag", |xml| {
+                xml.text("Key", key);
+                xml.text("Value", value);
+            });
+        }
+        sizes.for_each(|(name, bound)| xml.number(name, bound));
+    };
+    match count {
+        1 if filter.is_bare => conditions(xml),
+        1 => xml.element("Filter", conditions),
+        _ => xml.element("Filter", |xml| xml.element("And", conditions)),
+    }
+}
