@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::generation::has_expired;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
 use basalt_server::object::{Condition, Deletion, Error, Put, StorageClass};
@@ -60,11 +61,12 @@ pub(super) async fn write_to_every_bucket(
             };
             let write =
                 || async { store.put(put.clone(), &mut story::Whole::new(Bytes::new())).await };
-            let generations = || store.sets().map(|set| store.generation(set)).sum::<u32>();
-            let before = generations();
+            let before: Vec<_> = store.sets().map(|set| store.generation(set)).collect();
             let mut written = write().await;
-            if matches!(written, Err(Error::Unknown { .. })) && generations() != before {
-                // A turn has overtaken it.
+            if let Err(Error::Unknown { set, .. }) = written
+                && has_expired(before[usize::from(set.0)], store.generation(set))
+            {
+                // Here a message may take longer than two turns.
                 written = write().await;
             }
             if written.is_err() && may_be_apart {
