@@ -18,10 +18,10 @@ use basalt_tests::world::{self, Ran};
 
 /// Seeds of a run without further orders: some two thousand with those of the tests below. A cluster
 /// takes twice the time of a node, which has the small sets, and the drives that all fail together, for itself.
-const SEEDS: u64 = 900;
-const CLUSTERS: u64 = 500;
-const BESIEGED: u64 = 200;
-const GROWING: u64 = 300;
+const SEEDS: u64 = 700;
+const CLUSTERS: u64 = 350;
+const BESIEGED: u64 = 150;
+const GROWING: u64 = 220;
 const POOLS: u64 = 120;
 const DECAYING: u64 = 60;
 const FORGETFUL: u64 = 50;

@@ -18,9 +18,6 @@ use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 const SECOND: Duration = Duration::from_secs(1);
 const SET: SetIndex = SetIndex(0);
 

@@ -19,9 +19,6 @@ use basalt_tests::world::node::Growth;
 use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
 use bytes::Bytes;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 const SECOND: Duration = Duration::from_secs(1);
 const SET: SetIndex = SetIndex(0);
 

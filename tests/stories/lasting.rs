@@ -15,9 +15,6 @@ use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::{Growth, SEGMENTS_START};
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 const SECOND: Duration = Duration::from_secs(1);
 const MIB: usize = 1 << 20;
 

@@ -1,0 +1,10 @@
+//! Stories in the simulated world: what happens is written down, and not drawn from a seed. They are one program, since
+//! each program compiles the store anew.
+
+mod busy;
+mod lasting;
+mod late;
+mod purge;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
