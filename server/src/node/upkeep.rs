@@ -104,9 +104,17 @@ pub async fn settle_forever<M: Mailbox, R: Runtime>(
 /// For each owner of a set that has several here, for as long as its core runs. Its hosts go by the map that the core
 /// knows, which may serve no request: it asks the drives in turn. And what its compares find to be lost is known to it alone.
 pub async fn follow_map_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex) {
+    // A renewal may wait for a drive that hangs.
+    store.runtime().spawn(fence_forever(store.clone(), set));
     for drive in (0..store.mailbox().drive_count(set) as u8).map(DriveIndex).cycle() {
         store.runtime().sleep(LOOK_INTERVAL).await;
         store.fetch_map(set, drive).await;
+    }
+}
+
+async fn fence_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex) {
+    loop {
+        store.runtime().sleep(LOOK_INTERVAL).await;
         if let Err(error) = store.fence_writers_of_the_lost(set).await {
             tracing::debug!(set = set.0, %error, "map not renewed yet");
         }
