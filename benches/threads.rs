@@ -12,7 +12,7 @@ pub(crate) struct Threads(BTreeMap<PathBuf, [u64; 2]>);
 pub(crate) struct Spent {
     pub(crate) wake_ups: u64,
     pub(crate) micros: u64,
-    /// Of the busiest processor: its core, and an owner's share of the threads that are no cores.
+    /// Of the busiest processor: its core and, if that owns drives, its share of the threads that are no cores.
     pub(crate) busiest_micros: u64,
 }
 
@@ -27,21 +27,28 @@ impl Threads {
         )
     }
 
+    /// The first so many cores are `owners`.
     pub(crate) fn since(&self, earlier: &Self, owners: u64) -> Spent {
-        let (mut spent, mut busiest) = (Spent::default(), 0);
+        let (mut spent, mut of_drives, mut owner, mut other) = (Spent::default(), 0, 0, 0);
         for (thread, [slept, ran]) in &self.0 {
             let Some([had_slept, had_run]) = earlier.0.get(thread) else { continue };
             let micros = (ran - had_run) / 1000;
             spent.wake_ups += slept - had_slept;
             spent.micros += micros;
-            match fs::read_to_string(thread.join("comm")).is_ok_and(|name| name.contains("core")) {
-                true => busiest = micros.max(busiest),
-                false => spent.busiest_micros += micros / owners,
+            match core_of(thread) {
+                Some(core) if core < owners => owner = micros.max(owner),
+                Some(_) => other = micros.max(other),
+                None => of_drives += micros,
             }
         }
-        spent.busiest_micros += busiest;
+        spent.busiest_micros = other.max(owner + of_drives / owners);
         spent
     }
+}
+
+fn core_of(thread: &Path) -> Option<u64> {
+    let name = fs::read_to_string(thread.join("comm")).ok()?;
+    name.trim().split_once("core-")?.1.parse().ok()
 }
 
 fn taken(thread: &Path) -> Option<[u64; 2]> {

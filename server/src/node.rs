@@ -182,15 +182,17 @@ pub fn run(
     let (stops, stop_inlets) = stopping::queues(cores);
     let (words, word_inlets) = gather::queues(cores);
     let (looks, look_inlets) = overview::queues(cores);
-    let (clients, client_inlets) = Spread::new(cores);
-    let (peers, peer_inlets) = Spread::new(cores);
+    let owners = owners::deal(&forming::nodes(&config, config.this()), config.this(), cores.into());
+    let spared = owners::spared(&owners, cores.into());
+    let (clients, client_inlets) = Spread::new(cores, &spared);
+    let (peers, peer_inlets) = Spread::new(cores, &spared);
     let guests = client_inlets.into_iter().zip(peer_inlets);
     let inlets = inlets.into_iter().zip(stop_inlets).zip(word_inlets).zip(look_inlets).zip(guests);
     let inlets = inlets.map(|((((envelopes, stop), words), looks), (clients, peers))| {
         Some(Inlets { envelopes, stop, words, looks, clients, peers })
     });
     let shared = Arc::new(Shared {
-        owners: owners::deal(&forming::nodes(&config, config.this()), config.this(), cores.into()),
+        owners,
         silences: Silences::default(),
         outbox,
         stops,

@@ -6,6 +6,8 @@
 //! hands it to the core with the fewest otherwise. (A network card with one queue would keep one core
 //! busy and all others idle.)
 //!
+//! A core that is *spared* hands on all that it accepts, as long as any other serves.
+//!
 //! A connection counts for its core until its stream is dropped. It never moves again.
 
 use std::io;
@@ -31,6 +33,7 @@ const ABSENT: u32 = u32::MAX;
 #[derive(Clone)]
 pub struct Spread {
     open: Arc<[AtomicU32]>,
+    is_spared: Arc<[bool]>,
     ways: Outbox<Guest>,
 }
 
@@ -61,10 +64,11 @@ impl Drop for Place {
 
 impl Spread {
     /// Also what each core receives by.
-    pub fn new(cores: u16) -> (Self, Vec<Inlet<Guest>>) {
+    pub fn new(cores: u16, spared: &[CoreId]) -> (Self, Vec<Inlet<Guest>>) {
         let (ways, inlets) = outbox(cores, QUEUE);
         let open = (0..cores).map(|_| AtomicU32::new(ABSENT)).collect();
-        (Self { open, ways }, inlets)
+        let is_spared = (0..cores).map(|core| spared.contains(&CoreId(core))).collect();
+        (Self { open, is_spared, ways }, inlets)
     }
 
     /// Connections of each core that serves.
@@ -102,9 +106,13 @@ impl Spread {
         }))
     }
 
+    fn load(&self, core: usize) -> u32 {
+        if self.is_spared[core] { ABSENT } else { self.open[core].load(Ordering::Relaxed) }
+    }
+
     /// Gives a connection that `own` accepted to its core, or back if that is `own`.
     fn hand_over(&self, own: usize, mut stream: TcpStream) -> Option<TcpStream> {
-        let core = choose(own, |core| self.open[core].load(Ordering::Relaxed), self.open.len());
+        let core = choose(own, |core| self.load(core), self.open.len());
         if core != own
             && let Ok(socket) = stream.socket()
         {
@@ -124,7 +132,7 @@ fn choose(own: usize, open: impl Fn(usize) -> u32, cores: usize) -> usize {
     // Of several with the fewest, each core begins with its neighbour.
     let others = (own..own + cores).map(|core| core % cores);
     let least = others.min_by_key(|core| open(*core)).expect("there is a core");
-    if open(own) <= open(least) + open(least) / SLACK { own } else { least }
+    if open(own) <= open(least).saturating_add(open(least) / SLACK) { own } else { least }
 }
 
 #[cfg(test)]
@@ -165,12 +173,22 @@ mod tests {
         assert_eq!(choose(0, |core| absent[core], 3), 0);
     }
 
+    #[test]
+    fn a_spared_core_serves_only_while_no_other_does() {
+        let (spread, _) = Spread::new(3, &[CoreId(0)]);
+        let chosen = |own| choose(own, |core| spread.load(core), 3);
+        spread.open[0].store(0, Ordering::Relaxed);
+        assert_eq!(chosen(0), 0);
+        spread.open[2].store(500, Ordering::Relaxed);
+        assert_eq!([chosen(0), chosen(2)], [2, 2]);
+    }
+
     /// All connections come from one processor, as those of a network card with one queue do.
     #[test]
     fn connections_whose_packets_one_processor_handles_are_spread() {
         const CORES: u16 = 4;
         const CONNECTIONS: usize = 32;
-        let (spread, inlets) = Spread::new(CORES);
+        let (spread, inlets) = Spread::new(CORES, &[]);
         let inlets: Vec<_> = inlets.into_iter().map(Some).collect();
         let inlets = Arc::new(Mutex::new(inlets));
         // Every core binds the same port, so it has to be known before.

@@ -1,14 +1,21 @@
 //! Which core owns which drive, from start to stop.
 //!
 //! A round of a request costs a message for each owner that it asks, and a set does no more than its busiest owner. So
-//! sets get cores of their own first, and are divided only where cores are left.
+//! sets get cores of their own first, and are divided only where cores are left. Where many are left, owners are spared
+//! connections.
+
+use std::collections::BTreeSet;
 
 use basalt_engine::runtime::CoreId;
-use basalt_net::cores::{Owner, Owners};
+use basalt_net::cores::{Owner, Owners, cores_among};
 use basalt_net::node::NodeIndex;
 
 /// With fewer cores no set is divided: one for its drives leaves the other enough to do for connections.
 const DIVIDING_CORES_MIN: usize = 3;
+/// Owners are spared connections where there are so many cores, in all and for each of them. Drives have a quarter of the
+/// work of most requests.
+const SPARING_CORES_MIN: usize = 16;
+const CORES_OF_SPARED: usize = 4;
 
 /// The owners on the node `this`, which has so many cores. `sets` has the node of each seat.
 pub fn deal(sets: &[Vec<NodeIndex>], this: NodeIndex, cores: usize) -> Owners {
@@ -32,6 +39,13 @@ pub fn deal(sets: &[Vec<NodeIndex>], this: NodeIndex, cores: usize) -> Owners {
         first += count;
     }
     owners
+}
+
+/// The cores that take no connections.
+pub(super) fn spared(owners: &Owners, cores: usize) -> Vec<CoreId> {
+    let owners: BTreeSet<CoreId> = owners.iter().flat_map(|set| cores_among(set)).collect();
+    let are_enough = cores >= SPARING_CORES_MIN.max(owners.len() * CORES_OF_SPARED);
+    owners.into_iter().filter(|_| are_enough).collect()
 }
 
 #[cfg(test)]
@@ -67,6 +81,14 @@ mod tests {
         check(4, "000111 222333");
         check(64, "0123456789ab");
         check(6, "00112 334 5");
+    }
+
+    #[test]
+    fn owners_are_spared_where_three_times_as_many_cores_are_left() {
+        for (cores, drives, count) in [(8, 1, 0), (16, 2, 4), (47, 6, 0), (48, 6, 12)] {
+            let owners = deal(&vec![vec![NodeIndex(0); drives]; 2], NodeIndex(0), cores);
+            assert_eq!(spared(&owners, cores), Vec::from_iter((0..count).map(CoreId)));
+        }
     }
 
     #[test]
