@@ -123,7 +123,9 @@ pub struct Etag {
 
 impl std::fmt::Display for Etag {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:032x}", u128::from_be_bytes(self.md5))?;
+        let digit = |half: u8| b"0123456789abcdef"[usize::from(half)];
+        let digits = self.md5.map(|byte| [digit(byte >> 4), digit(byte & 15)]);
+        f.write_str(str::from_utf8(digits.as_flattened()).expect("they are ASCII"))?;
         if self.parts > 0 {
             write!(f, "-{}", self.parts)?;
         }

@@ -185,45 +185,52 @@ impl CoreMailbox {
         sent: Moment,
         requests: Vec<(DriveIndex, Request)>,
     ) {
-        let mailbox = self.clone();
-        // In a task of its own: should a drive panic, that ends, and not the core.
-        self.shared.runtime.spawn(async move {
-            let Shared { runtime, outbox, .. } = &*mailbox.shared;
-            let waited = runtime.now().since(sent);
-            let send_back = |replies| {
-                let content = Content::Answers { waited, replies };
-                outbox.post_or_wait(
-                    runtime,
-                    from,
-                    Envelope { ticket, set, sent: runtime.now(), content },
-                )
-            };
-            let count = requests.len();
-            let mut at_once = Vec::with_capacity(count);
-            let later =
-                mailbox.serve_all(set, requests, &mut |drive, reply| at_once.push((drive, reply)));
-            if !at_once.is_empty() {
-                send_back(at_once).await;
+        let waited = self.shared.runtime.now().since(sent);
+        let back = move |runtime: &GlommioRuntime, replies| {
+            let content = Content::Answers { waited, replies };
+            Envelope { ticket, set, sent: runtime.now(), content }
+        };
+        let (count, mut at_once) = (requests.len(), Vec::new());
+        let later = self.serve_all(set, requests, &mut |drive, reply| {
+            at_once.reserve_exact(count - at_once.len());
+            at_once.push((drive, reply));
+        });
+        let Shared { runtime, outbox, .. } = &*self.shared;
+        let unsent = match at_once.is_empty() {
+            true => None,
+            false => outbox.post(from, back(runtime, at_once)).err(),
+        };
+        // Only what has to wait takes a task.
+        if unsent.is_none() && later.is_none() {
+            return;
+        }
+        let shared = Rc::clone(&self.shared);
+        runtime.spawn(async move {
+            let Shared { runtime, outbox, .. } = &*shared;
+            if let Some(envelope) = unsent {
+                outbox.post_or_wait(runtime, from, envelope).await;
             }
-            let mut later = later.ready_chunks(count);
+            let mut later = later.unwrap_or_default().ready_chunks(count);
             while let Some(replies) = later.next().await {
-                send_back(replies).await;
+                outbox.post_or_wait(runtime, from, back(runtime, replies)).await;
             }
         });
     }
 
-    /// Hands requests to their drives. What is answered at once goes to `now`.
+    /// Hands requests to their drives. What is answered at once goes to `now`; `None` where that is all.
     fn serve_all(
         &self,
         set: SetIndex,
         requests: Vec<(DriveIndex, Request)>,
         now: &mut dyn FnMut(DriveIndex, Reply),
-    ) -> FuturesUnordered<impl Future<Output = (DriveIndex, Reply)> + use<>> {
-        let later = FuturesUnordered::new();
+    ) -> Option<FuturesUnordered<impl Future<Output = (DriveIndex, Reply)> + use<>>> {
+        let mut later = None;
         for (drive, request) in requests {
             match (self.shared.serve)(set, drive, request) {
                 Served::Now(reply) => now(drive, reply),
-                Served::Later(reply) => later.push(reply.map(move |reply| (drive, reply))),
+                Served::Later(reply) => later
+                    .get_or_insert_with(FuturesUnordered::new)
+                    .push(reply.map(move |reply| (drive, reply))),
             }
         }
         later
@@ -250,11 +257,8 @@ impl CoreMailbox {
     }
 
     fn send_here(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>, answers: Answers) {
-        let mut later =
-            self.serve_all(set, requests, &mut |drive, reply| answers.send(drive, reply));
-        if later.is_empty() {
-            return;
-        }
+        let later = self.serve_all(set, requests, &mut |drive, reply| answers.send(drive, reply));
+        let Some(mut later) = later else { return };
         self.shared.runtime.spawn(async move {
             // Should nobody listen any more, the requests still run to their end.
             while let Some((drive, reply)) = later.next().await {

@@ -193,6 +193,11 @@ impl Replies {
         self
     }
 
+    /// A reply that has come already.
+    pub fn at_hand(&mut self) -> Option<(DriveIndex, Reply)> {
+        self.arrivals.iter().find_map(|arrivals| arrivals.0.borrow_mut().replies.pop_front())
+    }
+
     /// The next reply; `None` once all who may answer are gone.
     pub async fn next(&mut self) -> Option<(DriveIndex, Reply)> {
         poll_fn(|task| self.poll_next(task)).await

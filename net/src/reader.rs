@@ -21,6 +21,8 @@ pub struct Reading {
     /// The drives that vote.
     voting: DriveSet,
     digests: BTreeMap<DriveIndex, Digest>,
+    /// Whose these are: it is asked for with each answer.
+    answered: DriveSet,
     /// A slot that was found to be decided meanwhile.
     known: Option<Head>,
     /// A generation in which nothing was chosen above the head, as a classic round has shown.
@@ -45,7 +47,7 @@ pub enum Verdict {
 
 impl Parts for Reading {
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher) {
-        let Self { quorums, voting, digests, known, vain } = self;
+        let Self { quorums, voting, digests, answered: _, known, vain } = self;
         match drive {
             Some(drive) => (voting.contains(drive), digests.get(&drive)).hash(into),
             None => (quorums, known, vain).hash(into),
@@ -55,10 +57,18 @@ impl Parts for Reading {
 
 impl Reading {
     pub fn new(quorums: Quorums, voting: DriveSet) -> Self {
-        Self { quorums, voting, digests: BTreeMap::new(), known: None, vain: None }
+        Self {
+            quorums,
+            voting,
+            digests: BTreeMap::new(),
+            answered: DriveSet::EMPTY,
+            known: None,
+            vain: None,
+        }
     }
 
     pub fn add(&mut self, drive: DriveIndex, digest: Digest) {
+        self.answered.insert(drive);
         self.digests.insert(drive, digest);
     }
 
@@ -80,7 +90,7 @@ impl Reading {
 
     /// The drives that answered.
     pub fn answered(&self) -> DriveSet {
-        self.digests.keys().copied().collect()
+        self.answered
     }
 
     /// The newest map that any of the drives has, and that drive.

@@ -17,6 +17,7 @@ use std::task::{Context, Poll, ready};
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::body::{Body, Incoming};
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 use hyper::server::conn::http1;
@@ -138,16 +139,21 @@ async fn serve<S, R, F, B>(
     let mut stopping = false;
     loop {
         let mut timer = pin!(runtime.sleep(watch.rest()));
-        let event = poll_fn(|task| {
-            if let Poll::Ready(outcome) = connection.as_mut().poll(task) {
-                return Poll::Ready(Event::Closed(outcome));
-            }
+        let rare = poll_fn(|task| {
             if !stopping && stop.as_mut().poll(task).is_ready() {
                 return Poll::Ready(Event::Stop);
             }
             timer.as_mut().poll(task).map(|()| Event::Timer)
         });
-        match event.await {
+        // So it is polled when it was woken, and not with each step of each request.
+        let mut rare = FuturesUnordered::from_iter([rare]);
+        let event = poll_fn(|task| match connection.as_mut().poll(task) {
+            Poll::Ready(outcome) => Poll::Ready(Event::Closed(outcome)),
+            Poll::Pending => rare.poll_next_unpin(task).map(|event| event.expect("there is one")),
+        });
+        let event = event.await;
+        drop(rare);
+        match event {
             Event::Closed(Ok(())) => return,
             Event::Closed(Err(error)) => {
                 tracing::debug!(%error, "a connection ended");

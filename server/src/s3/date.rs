@@ -4,6 +4,9 @@
 //! time of a listing with that of a HEAD finds them equal. A time that a calendar of four-digit years cannot show
 //! is shown as its nearest bound.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use time::format_description::BorrowedFormatItem;
 use time::format_description::well_known::{Rfc2822, Rfc3339};
 use time::macros::format_description;
@@ -21,29 +24,64 @@ const OF_RFC_850: &[BorrowedFormatItem<'static>] = format_description!(
 const OF_ASCTIME: &[BorrowedFormatItem<'static>] = format_description!(
     "[weekday repr:short] [month repr:short] [day padding:space] [hour]:[minute]:[second] [year]"
 );
-const ISO: &[BorrowedFormatItem<'static>] =
-    format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].000Z");
 const PRECISE: &[BorrowedFormatItem<'static>] =
     format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
 const COMPACT: &[BorrowedFormatItem<'static>] =
     format_description!("[year][month][day]T[hour][minute][second]Z");
+const WEEKDAYS: &[u8] = b"MonTueWedThuFriSatSun";
+const MONTHS: &[u8] = b"JanFebMarAprMayJunJulAugSepOctNovDec";
 /// The last second of the year 9999.
 const SECONDS_MAX: u64 = 253_402_300_799;
 
 fn moment(ms: u64) -> OffsetDateTime {
     let ms = ms.min(SECONDS_MAX * 1000);
-    OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000)
-        .expect("below the year 10000")
+    OffsetDateTime::UNIX_EPOCH + Duration::from_millis(ms)
+}
+
+/// `form` with the digits of each number in its place. Every answer and every listed key has a date, and the general
+/// formatter takes several times as long.
+fn filled<const N: usize>(mut form: Vec<u8>, numbers: [(Range<usize>, i32); N]) -> String {
+    for (place, mut number) in numbers {
+        for digit in form[place].iter_mut().rev() {
+            *digit = b'0' + (number % 10) as u8;
+            number /= 10;
+        }
+    }
+    String::from_utf8(form).expect("it is ASCII")
+}
+
+/// From the year to the second.
+fn numbers(moment: OffsetDateTime) -> [i32; 6] {
+    let ((year, month, day), (hour, minute, second)) = (moment.to_calendar_date(), moment.to_hms());
+    [year, month as i32, day.into(), hour.into(), minute.into(), second.into()]
 }
 
 /// `Fri, 24 May 2013 00:00:00 GMT`
 pub(super) fn http(ms: u64) -> String {
-    moment(ms).format(HTTP).expect("every field is there")
+    let moment = moment(ms);
+    let [year, month, day, hour, minute, second] = numbers(moment);
+    let weekday = usize::from(moment.weekday().number_days_from_monday());
+    let mut form = b"___, __ ___ ____ __:__:__ GMT".to_vec();
+    form[..3].copy_from_slice(&WEEKDAYS[3 * weekday..][..3]);
+    form[8..11].copy_from_slice(&MONTHS[3 * (month as usize - 1)..][..3]);
+    filled(form, [(5..7, day), (12..16, year), (17..19, hour), (20..22, minute), (23..25, second)])
 }
 
 /// `2013-05-24T00:00:00.000Z`
 pub(crate) fn iso(ms: u64) -> String {
-    moment(ms).format(ISO).expect("every field is there")
+    let [year, month, day, hour, minute, second] = numbers(moment(ms));
+    let form = b"____-__-__T__:__:__.000Z".to_vec();
+    filled(
+        form,
+        [
+            (0..4, year),
+            (5..7, month),
+            (8..10, day),
+            (11..13, hour),
+            (14..16, minute),
+            (17..19, second),
+        ],
+    )
 }
 
 /// As [`iso`], for operators: with the milliseconds.
@@ -118,6 +156,14 @@ mod tests {
     use super::*;
 
     const MAY_24: u64 = 1_369_353_600_000;
+
+    #[test]
+    fn dates_are_those_of_the_general_formatter() {
+        for ms in (0..=SECONDS_MAX).step_by(50_000_017).map(|second| second * 1000) {
+            assert_eq!(http(ms + 999), moment(ms).format(HTTP).expect("a date"));
+            assert_eq!(iso(ms + 999), precise(ms));
+        }
+    }
 
     #[test]
     fn dates_are_written_and_read() {

@@ -29,6 +29,8 @@ const OVERRIDES: [(&str, &str); 6] = [
     ("response-content-type", "content-type"),
     ("response-expires", "expires"),
 ];
+/// So many has an answer beside the metadata.
+const USUAL_HEADERS: usize = 10;
 /// Parts that GetObjectAttributes tells of at once.
 const PARTS_MAX: u32 = 1000;
 /// So often an object may be overwritten while its first bytes are looked for.
@@ -357,6 +359,7 @@ impl<'a> Asked<'a> {
             }
         };
         let mut answer = answer::empty(status);
+        answer.headers_mut().reserve(USUAL_HEADERS + info.metadata.len());
         for (name, value) in &info.metadata {
             let value = attributes::sent(name, value);
             if let Ok(name) = HeaderName::from_bytes(name.as_bytes()) {
@@ -368,8 +371,8 @@ impl<'a> Asked<'a> {
         }
         self.override_headers(&mut answer)?;
         set_validators(&mut answer, info);
-        answer::set(&mut answer, ACCEPT_RANGES, "bytes");
-        answer::set(&mut answer, CONTENT_LENGTH, &sent.length(info).to_string());
+        answer.headers_mut().insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+        answer.headers_mut().insert(CONTENT_LENGTH, sent.length(info).into());
         if let Sent::Part(Span { start, end }) = sent {
             let range = format!("bytes {start}-{}/{}", end - 1, info.size);
             answer::set(&mut answer, CONTENT_RANGE, &range);

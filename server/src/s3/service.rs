@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::rc::Rc;
 
 use basalt_engine::seam::Runtime;
@@ -65,11 +66,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let now_ms = self.inner.runtime.wall().0;
         let arrival = Arrival { peer, is_secure: self.inner.scheme == "https", now_ms };
         let bucket = hosted.clone();
-        let work = async {
-            addressed?;
-            self.run((&method, &uri, parts.headers), bucket, (id, arrival), &mut body, watch).await
+        let outcome = {
+            // Pinned where it is made: it is large, and would be copied.
+            let work = pin!(async {
+                addressed?;
+                self.run((&method, &uri, parts.headers), bucket, (id, arrival), &mut body, watch)
+                    .await
+            });
+            AssertUnwindSafe(work).catch_unwind().await
         };
-        let outcome = AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
+        let outcome = outcome.unwrap_or_else(|_| {
             tracing::error!(%method, path = uri.path(), request_id, "a request panicked");
             Err(Failure::new(Code::InternalError, "The request failed by a fault of the server."))
         });
@@ -147,7 +153,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     fn complete_headers(&self, answer: &mut Answer<M, R>, request_id: &str) {
         answer::set(answer, HeaderName::from_static("x-amz-request-id"), request_id);
         answer::set(answer, HeaderName::from_static("x-amz-id-2"), &self.inner.host_id);
-        answer::set(answer, SERVER, "Basalt");
+        answer.headers_mut().insert(SERVER, HeaderValue::from_static("Basalt"));
         answer::set(answer, DATE, &date::http(self.inner.runtime.wall().0));
     }
 

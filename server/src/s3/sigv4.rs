@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use hmac::{Hmac, KeyInit, Mac};
 use http::HeaderMap;
@@ -19,6 +18,8 @@ pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 pub(super) const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 /// A header that has one value, and that a server in front may answer and take away.
 pub(super) const EXPECT: &str = "expect";
+/// Most strings to sign are shorter.
+const TO_SIGN_BYTES: usize = 320;
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 /// What a signature is bound to beside the request.
@@ -35,14 +36,16 @@ impl Scope {
     pub(super) fn day(&self) -> &str {
         &self.timestamp[..8]
     }
-    /// Where a key of its day is good.
-    fn place(&self) -> String {
-        format!("{}/{}", self.region, self.service)
+    /// What the signing key of `access_key` is kept by. Nothing but that can hold a slash.
+    fn key_name(&self, access_key: &str) -> String {
+        [self.day(), &self.region, self.service, access_key].join("/")
     }
     /// The lines that begin every string to sign.
     fn preamble(&self, kind: &str) -> String {
         let Self { timestamp, region, service } = self;
-        format!("{kind}\n{timestamp}\n{}/{region}/{service}/aws4_request\n", self.day())
+        let mut text = String::with_capacity(TO_SIGN_BYTES);
+        text.extend([kind, "\n", timestamp, "\n", self.day(), "/", region, "/", service]);
+        text + "/aws4_request\n"
     }
 }
 
@@ -78,11 +81,8 @@ fn mac(key: &[u8]) -> Hmac<Sha256> {
 /// and region: a key of one user must never be found for another, nor for an earlier secret.
 #[derive(Default)]
 pub(super) struct SigningKeys {
-    keys: RefCell<BTreeMap<KeyName, (Secret, SigningKey)>>,
+    keys: RefCell<BTreeMap<String, (Secret, SigningKey)>>,
 }
-
-/// Access key, day, and region with service.
-type KeyName = (String, String, String);
 
 impl SigningKeys {
     /// Days and regions are the client's choice, so their number is bounded.
@@ -93,7 +93,7 @@ impl SigningKeys {
         (access_key, secret): (&str, &str),
         scope: &Scope,
     ) -> Option<SigningKey> {
-        let name = (access_key.to_owned(), scope.day().to_owned(), scope.place());
+        let name = scope.key_name(access_key);
         let keys = self.keys.borrow();
         keys.get(&name).filter(|(of, _)| of.reveal() == secret).map(|(_, key)| key.clone())
     }
@@ -104,7 +104,7 @@ impl SigningKeys {
         if keys.len() >= Self::KEYS_MAX {
             keys.clear();
         }
-        let name = (access_key.to_owned(), scope.day().to_owned(), scope.place());
+        let name = scope.key_name(access_key);
         keys.insert(name, (Secret::new(secret), key.clone()));
     }
 }
@@ -281,9 +281,8 @@ impl ChunkChain {
 }
 
 pub(super) fn hex_into(bytes: &[u8], out: &mut String) {
-    for byte in bytes {
-        write!(out, "{byte:02x}").expect("a string takes everything");
-    }
+    let digit = |half: u8| char::from(b"0123456789abcdef"[usize::from(half)]);
+    out.extend(bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]));
 }
 
 pub(super) fn parse_sha256(hex: &[u8]) -> Option<[u8; 32]> {

@@ -21,7 +21,7 @@ use basalt_net::mailbox::{Mailbox, Question, Replies, Watch};
 use basalt_net::node::NodeIndex;
 use basalt_net::pace::{Pace, Work};
 use basalt_net::quorum::Quorums;
-use futures_util::future::{Either, FutureExt, select};
+use futures_util::future::{Either, select};
 use smallvec::{SmallVec, smallvec};
 
 use crate::object::api::StorageClass;
@@ -163,8 +163,7 @@ impl Asked {
 
     /// An answer that has come already.
     pub(in crate::object) fn at_hand(&mut self) -> Option<(DriveIndex, Reply)> {
-        let answer = self.replies.next().now_or_never().flatten();
-        answer.inspect(|(drive, _)| self.open.remove(*drive))
+        self.replies.at_hand().inspect(|(drive, _)| self.open.remove(*drive))
     }
 }
 
@@ -210,11 +209,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         asked: &mut Asked,
         deadline: Moment,
     ) -> Option<(DriveIndex, Reply)> {
-        let next = self.next_before(&mut asked.replies, deadline).await;
-        if let Some((drive, _)) = &next {
-            asked.open.remove(*drive);
+        if let Some(answer) = asked.at_hand() {
+            return Some(answer);
         }
-        next
+        let next = self.next_before(&mut asked.replies, deadline).await;
+        next.inspect(|(drive, _)| asked.open.remove(*drive))
     }
 
     /// The next reply; `None` when there are no more or the deadline passed.
@@ -306,19 +305,20 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let rests = |drive: &DriveIndex| resting.contains(*drive);
         let away = |drive: &DriveIndex| self.mailbox().away(set, *drive);
         let around = (0..drives).map(|step| DriveIndex((start.0 + step) % drives));
-        let mut ordered: SmallVec<[DriveIndex; SET_DRIVES_MAX]> =
-            around.filter(|drive| voting.contains(*drive)).collect();
-        ordered.sort_by_key(rests);
+        let around = around.filter(|drive| voting.contains(*drive));
+        let by_rest = around.clone().filter(|drive| !rests(drive)).chain(around.filter(rests));
         let mut nodes: SmallVec<[Option<NodeIndex>; SET_DRIVES_MAX]> = smallvec![None];
-        for node in ordered.iter().map(away) {
-            if !nodes.contains(&node) {
+        let mut turn = |node| {
+            nodes.iter().position(|known| *known == node).unwrap_or_else(|| {
                 nodes.push(node);
-            }
-        }
-        let turn = |drive: &DriveIndex| nodes.iter().position(|node| *node == away(drive));
-        ordered.sort_by_key(|drive| (rests(drive), turn(drive)));
-        ordered.truncate(count);
-        (ordered.iter().copied().collect(), ordered.first().copied())
+                nodes.len() - 1
+            })
+        };
+        let mut ranked: SmallVec<[_; SET_DRIVES_MAX]> =
+            by_rest.map(|drive| ((rests(&drive), turn(away(&drive))), drive)).collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        let mut asked = ranked.iter().take(count).map(|(_, drive)| *drive);
+        (asked.clone().collect(), asked.next())
     }
 
     /// Of the drives that are `asked`, the one to ask for a payload that travels with its record,
@@ -409,6 +409,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                     continue;
                 }
                 Step::Done(outcome) => return (outcome, asked),
+            }
+            // Most come together, and need no look at the clock.
+            if let Some((drive, reply)) = asked.at_hand() {
+                step = machine.on_reply(drive, reply);
+                continue;
             }
             step = match self.next_until(&mut asked, &mut until, waiter).await {
                 Some((drive, reply)) => machine.on_reply(drive, reply),
