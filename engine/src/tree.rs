@@ -4,7 +4,7 @@
 //!
 //! Changes gather in a [`memtable`]. A checkpoint freezes that and writes it as a [`run`]; runs are [`merge`]d one
 //! [`piece`] at a time. A piece consists of [`page`]s: [`leaf`]s with rows, a guide to these, and a [`filter`]. All
-//! pages share one [`cache`]. [`scan`] goes through rows in their order.
+//! pages share one [`cache`]. [`scan`] goes through rows in their order, and leaps over those that are gone.
 //!
 //! Invariants:
 //! - Of what several layers say of a subject the newest counts: the memtable, the frozen one, the runs from last to
@@ -18,6 +18,7 @@ pub mod cache;
 pub mod filter;
 mod gaps;
 pub mod leaf;
+mod leap;
 pub mod memtable;
 pub mod merge;
 pub mod page;
@@ -98,6 +99,11 @@ pub struct Row<'a> {
 impl<'a> Row<'a> {
     pub fn name(&self) -> &'a [u8] {
         &self.subject[1..]
+    }
+
+    /// What it adds to the number of subjects that have a value.
+    fn balance(&self) -> i64 {
+        i64::from(self.value.is_some()) - i64::from(self.shadows)
     }
 }
 

@@ -124,7 +124,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     async fn move_payloads(self: &Rc<Self>, segment: Extent) -> Result<()> {
         let number = self.state.borrow().superblock.regions.segment_of(segment.span());
         let name = segment_name(number.expect("it is a segment"));
-        let mut places = Scan::of(&[Table::Places], &name).within(&name);
+        let mut places = Scan::of(&[Table::Places], &name).within(&name).leaping();
         loop {
             self.check_sound()?;
             let payloads = self.reader().next(&mut places, MOVED_AT_ONCE, payload_of).await?;

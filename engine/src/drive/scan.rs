@@ -42,7 +42,7 @@ impl Selection {
     }
 
     pub(super) fn after(self, key: Option<&Key>) -> Scan {
-        Scan::after(self.tables(), key.map(Key::as_bytes))
+        Scan::after(self.tables(), key.map(Key::as_bytes)).leaping()
     }
 }
 
@@ -138,7 +138,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         loop {
             let count = AT_ONCE.min(limit - entries.len());
             let name = after.map(payload_name);
-            let mut scan = Scan::after(&[table], name.as_ref().map(|name| &name[..]));
+            let mut scan = Scan::after(&[table], name.as_ref().map(|name| &name[..])).leaping();
             let mut payloads = self.reader().next(&mut scan, count, payload_of).await?;
             if sifted {
                 payloads.extend(self.state.borrow().staged_after(after).take(count));

@@ -184,7 +184,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
             scrub.payload
         };
-        let mut scan = Scan::of(&[Table::Payloads], &payload_name(from));
+        let mut scan = Scan::of(&[Table::Payloads], &payload_name(from)).leaping();
         let ahead = self.reader().next(&mut scan, AHEAD, payload_of).await?;
         let next = ahead.first().copied();
         self.state.borrow_mut().scrub.ahead = ahead.into();

@@ -74,7 +74,7 @@ impl<'a> Walk<'a> {
             ListAfter::Key(key) => behind(key.as_bytes()),
             ListAfter::Prefix(group) => behind_all(group.as_bytes()),
         });
-        Scan::of(&[Table::Keys], prefix.max(&from.unwrap_or_default())).within(prefix)
+        Scan::of(&[Table::Keys], prefix.max(&from.unwrap_or_default())).within(prefix).leaping()
     }
 
     pub fn visit(&mut self, index: &Index, row: Row<'_>) -> Result<Step, MalformedEntry> {

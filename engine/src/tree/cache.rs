@@ -4,6 +4,7 @@
 //! Whoever has read a page keeps it until it has its answer ([`Lent`]): so it gets on however small the cache is.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::rc::{Rc, Weak};
 
 use super::page::Page;
@@ -14,14 +15,20 @@ const PAGE_BYTES: u64 = 192;
 /// Leaves keep this part of the cache, whatever guides and filters there are.
 const FOR_LEAVES: u64 = 8;
 
-fn weight(page: &Page) -> u64 {
-    page.body().len() as u64 + PAGE_BYTES
+/// In place of a balance.
+const UNKNOWN: i16 = i16::MIN;
+
+fn weight(piece: &Piece, block: u32, page: &Page) -> u64 {
+    let balances = if block == piece.leaves_end { block as usize * size_of::<i16>() } else { 0 };
+    (page.body().len() + balances) as u64 + PAGE_BYTES
 }
 
 /// The pages of one piece that are in memory.
 #[derive(Default, Debug)]
 pub(super) struct Cached {
     pages: BTreeMap<u32, Rc<Page>>,
+    /// Of its leaves, by block ([`super::leap`]). They are kept for as long as the guide is.
+    balances: Box<[i16]>,
     pub(super) is_retired: bool,
 }
 
@@ -30,6 +37,21 @@ impl Cached {
         let page = self.pages.get(&block)?;
         page.used.set(true);
         Some(Rc::clone(page))
+    }
+
+    pub(super) fn balance(&self, blocks: Range<u32>) -> Option<i64> {
+        let known = |block| self.balances.get(block as usize).filter(|it| **it != UNKNOWN);
+        blocks.map(|block| known(block).copied().map(i64::from)).sum()
+    }
+
+    fn note_balances(&mut self, pages: &Pages) {
+        for (block, page) in pages {
+            let blocks = *block as usize..(block + page.blocks()) as usize;
+            if let Some([first @ UNKNOWN, rest @ ..]) = self.balances.get_mut(blocks) {
+                *first = page.balance.unwrap_or(UNKNOWN);
+                rest.fill(0);
+            }
+        }
     }
 }
 
@@ -62,6 +84,7 @@ impl Cache {
     /// Takes in pages that somebody wanted.
     pub fn keep(&mut self, piece: &Rc<Piece>, pages: &Pages) {
         pages.iter().for_each(|(block, page)| self.add(piece, *block, page));
+        piece.cached.borrow_mut().note_balances(pages);
         self.shrink_to(self.limit, 4 * pages.len());
     }
 
@@ -72,6 +95,7 @@ impl Cache {
                 self.add(piece, *block, page);
             }
         }
+        piece.cached.borrow_mut().note_balances(pages);
         self.shrink_to(self.limit, 4 * pages.len());
     }
 
@@ -80,11 +104,14 @@ impl Cache {
         if cached.is_retired || cached.pages.insert(block, Rc::clone(page)).is_some() {
             return;
         }
+        if block == piece.leaves_end {
+            cached.balances = vec![UNKNOWN; block as usize].into();
+        }
         drop(cached);
         let round = self.round_of(piece, block);
         round.order.push_back((Rc::downgrade(piece), block));
         round.pages += 1;
-        round.bytes += weight(page);
+        round.bytes += weight(piece, block, page);
         if round.order.len() > 2 * round.pages {
             (0..4).for_each(|_| round.look_at_next(|_| true));
         }
@@ -94,7 +121,7 @@ impl Cache {
     pub fn forget(&mut self, piece: &Piece) {
         let cached = piece.cached.replace(Cached { is_retired: true, ..Cached::default() });
         for (block, page) in cached.pages {
-            self.round_of(piece, block).count_out(&page);
+            self.round_of(piece, block).count_out(weight(piece, block, &page));
         }
     }
 
@@ -125,17 +152,20 @@ impl Round {
     fn look_at_next(&mut self, stays: impl FnOnce(&Page) -> bool) {
         let Some((weak, block)) = self.order.pop_front() else { return };
         let Some(piece) = weak.upgrade() else { return };
-        let pages = &mut piece.cached.borrow_mut().pages;
+        let Cached { pages, balances, .. } = &mut *piece.cached.borrow_mut();
         if pages.get(&block).is_some_and(|page| stays(page)) {
             self.order.push_back((weak, block));
         } else if let Some(page) = pages.remove(&block) {
-            self.count_out(&page);
+            self.count_out(weight(&piece, block, &page));
+            if block == piece.leaves_end {
+                *balances = Box::default();
+            }
         }
     }
 
-    fn count_out(&mut self, page: &Page) {
+    fn count_out(&mut self, weight: u64) {
         self.pages -= 1;
-        self.bytes -= weight(page);
+        self.bytes -= weight;
     }
 }
 

@@ -1,5 +1,5 @@
 //! Ranges of names in which scans have met nothing but rows that are gone. Such rows stay until their runs are merged,
-//! and may be millions: they are passed once, and left out by one seek from then on.
+//! and may be millions: they are passed or leapt over once, and left out by one seek from then on.
 //!
 //! Invariant: no name within a gap has a value in any of its tables.
 
@@ -36,6 +36,11 @@ impl Gap {
         self.until.extend_from_slice(name);
         self.until.push(0);
         self.rows += 1;
+    }
+
+    /// All before `until` is gone, in about so many rows.
+    pub(super) fn up_to(self, until: Subject, rows: usize) -> Self {
+        Self { until, rows, ..self }
     }
 
     fn touches(&self, other: &Self) -> bool {

@@ -24,6 +24,7 @@ pub struct Writer {
     /// Where the rows stand that are whole.
     wholes: Vec<u32>,
     rows: usize,
+    balance: i64,
     subject: Vec<u8>,
     value: Vec<u8>,
 }
@@ -49,6 +50,7 @@ impl Writer {
         }
         self.wholes.extend(is_whole.then_some(start as u32));
         self.rows += 1;
+        self.balance += row.balance();
         row.subject.clone_into(&mut self.subject);
         value.clone_into(&mut self.value);
         true
@@ -70,7 +72,8 @@ impl Writer {
     pub fn end(&mut self) -> Page {
         let count = self.wholes.len() as u32;
         self.body.extend(self.wholes.drain(..).chain([count]).flat_map(u32::to_le_bytes));
-        let page = Page::of(&self.body);
+        let mut page = Page::of(&self.body);
+        page.balance = std::mem::take(&mut self.balance).try_into().ok();
         self.body.clear();
         self.rows = 0;
         page
@@ -82,6 +85,30 @@ pub(super) fn shared(one: &[u8], other: &[u8]) -> usize {
     let words = one.chunks_exact(8).zip(other.chunks_exact(8));
     let same = 8 * words.take_while(|(one, other)| read_u64(one, 0) == read_u64(other, 0)).count();
     same + one[same..].iter().zip(&other[same..]).take_while(|(one, other)| one == other).count()
+}
+
+/// Where the rows of a body end, and where those stand that are whole.
+fn parts(body: &[u8]) -> Result<(usize, &[[u8; 4]]), MalformedEntry> {
+    let count_at = body.len().checked_sub(4).ok_or(WRONG)?;
+    let end = count_at.checked_sub(4 * read_u32(body, count_at) as usize).ok_or(WRONG)?;
+    Ok((end, body[end..count_at].as_chunks().0))
+}
+
+/// Of all rows of a leaf.
+pub(super) fn balance(page: &Page) -> Option<i16> {
+    let (end, _) = parts(page.body()).ok()?;
+    balance_of(&page.body()[..end]).ok()?.try_into().ok()
+}
+
+fn balance_of(rows: &[u8]) -> Result<i64, MalformedEntry> {
+    let (mut fields, mut sum) = (Fields::of(rows), 0);
+    while !fields.is_empty() {
+        fields.pass_numbers(1)?;
+        let (_subject, flags, _value) =
+            (fields.counted()?, fields.number::<usize>()?, fields.counted()?);
+        sum += i64::from(flags & GONE == 0) - i64::from(flags & SHADOWS != 0);
+    }
+    Ok(sum)
 }
 
 /// A place among the rows of a page.
@@ -100,9 +127,7 @@ impl Cursor {
     /// At the first row that is not before `subject`.
     pub fn seek(page: Rc<Page>, subject: &[u8]) -> Result<Self, MalformedEntry> {
         let body = page.body();
-        let count_at = body.len().checked_sub(4).ok_or(WRONG)?;
-        let end = count_at.checked_sub(4 * read_u32(body, count_at) as usize).ok_or(WRONG)?;
-        let (mut wholes, _) = body[end..count_at].as_chunks::<4>();
+        let (end, mut wholes) = parts(body)?;
         let mut next = 0;
         while !wholes.is_empty() {
             let middle = wholes.len() / 2;
@@ -130,6 +155,11 @@ impl Cursor {
             value: (self.flags & GONE == 0).then_some(&self.value),
             shadows: self.flags & SHADOWS != 0,
         })
+    }
+
+    /// Of the rows up to its own, that included.
+    pub(super) fn balance(&self) -> Result<i64, MalformedEntry> {
+        balance_of(&self.page.body()[..self.next])
     }
 
     /// Goes on to the next row.

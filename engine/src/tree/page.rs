@@ -33,11 +33,13 @@ pub struct Page {
     body: Box<[u8]>,
     /// Whether anybody asked for it since the cache last looked at it.
     pub(super) used: Cell<bool>,
+    /// Of its rows, where whoever made it has added that up.
+    pub(super) balance: Option<i16>,
 }
 
 impl Page {
     pub fn of(body: &[u8]) -> Self {
-        Self { body: body.into(), used: Cell::new(false) }
+        Self { body: body.into(), used: Cell::new(false), balance: None }
     }
 
     /// The page at the front of `blocks`, if it is the one that belongs there, and whole.

@@ -30,7 +30,7 @@ pub struct Piece {
     pub(super) id: u64,
     start: Cell<BlockIndex>,
     /// Blocks from its start on: where the leaves end, the guide, and the filter.
-    leaves_end: u32,
+    pub(super) leaves_end: u32,
     guide_end: u32,
     end: u32,
     pub(super) rows: u64,
@@ -87,8 +87,11 @@ impl Piece {
     /// The pages in `bytes`, which were read from `block` on, up to the first that is not whole.
     pub fn decode_pages(&self, salt: u64, mut block: u32, mut bytes: &[u8]) -> Pages {
         let mut pages = Pages::new();
-        while let Some(page) = Page::decode(bytes, page::binding(salt, self.id, block)) {
+        while let Some(mut page) = Page::decode(bytes, page::binding(salt, self.id, block)) {
             let blocks = page.blocks();
+            if self.is_leaf(block) && self.cached.borrow().balance(block..block + 1).is_none() {
+                page.balance = leaf::balance(&page);
+            }
             pages.push((block, Rc::new(page)));
             block += blocks;
             bytes = &bytes[blocks as usize * BLOCK_BYTES..];
@@ -171,6 +174,52 @@ impl Piece {
         let leaf = leaf::Cursor::seek(self.page_at(blocks, last, false, lent)?, subject)?;
         leaf.row().ok_or(WRONG)?;
         Ok(Cursor { piece: Rc::clone(self), guide, leaf, block })
+    }
+
+    /// Counts its leaves off `leaves`, from that of `from` on. Answers the last subject of the one at which they are used up.
+    pub(super) fn pass_leaves(
+        self: &Rc<Self>,
+        from: &[u8],
+        leaves: &mut usize,
+        lent: &Lent,
+    ) -> Result<Option<Subject>, Lack> {
+        if from.is_empty() && *leaves >= self.leaves_end as usize {
+            *leaves -= self.leaves_end as usize;
+            return Ok(None);
+        }
+        let Some(mut guide) = self.guide(from, lent)? else {
+            return Ok((*leaves == 0).then(|| self.last.clone()));
+        };
+        while *leaves > 0 && guide.row().is_some() {
+            *leaves -= 1;
+            guide.pass()?;
+        }
+        Ok(guide.row().map(|row| row.subject.into()))
+    }
+
+    /// Of its rows from one subject up to another, if that of the leaves between them is known.
+    pub(super) fn balance(
+        self: &Rc<Self>,
+        from: &[u8],
+        until: &[u8],
+        lent: &Lent,
+    ) -> Result<Option<i64>, Lack> {
+        let (first, before) = self.balance_before(from, lent)?;
+        let (last, within) = self.balance_before(until, lent)?;
+        Ok(self.cached.borrow().balance(first..last).map(|between| between - before + within))
+    }
+
+    /// The block of the leaf to which `subject` belongs, and the balance of the rows before it in that leaf.
+    fn balance_before(self: &Rc<Self>, subject: &[u8], lent: &Lent) -> Result<(u32, i64), Lack> {
+        if subject.is_empty() {
+            return Ok((0, 0));
+        }
+        if self.has_guide() && self.last[..] < *subject {
+            return Ok((self.leaves_end, 0));
+        }
+        let Cursor { leaf, block, .. } = self.seek(subject.min(&self.last), lent)?;
+        let own = leaf.row().filter(|row| row.subject >= subject).map_or(0, |row| row.balance());
+        Ok((block, leaf.balance()? - own))
     }
 
     fn guide(self: &Rc<Self>, subject: &[u8], lent: &Lent) -> Result<Option<leaf::Cursor>, Lack> {

@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 
 use super::cache::Lent;
 use super::gaps::Gap;
+use super::leap::Leaps;
 use super::memtable::{self, Memtable};
 use super::piece::{self, BLOCKS_AT_ONCE, Missing};
 use super::run::Run;
@@ -42,6 +43,8 @@ pub struct Scan {
     from: Option<Vec<u8>>,
     /// It ends where names do not begin with this.
     within: Subject,
+    /// `None`: it makes none.
+    leaps: Option<Leaps>,
     pub at_once: usize,
     pub lent: Lent,
 }
@@ -68,12 +71,18 @@ impl Scan {
 
     fn new(over: Over, from: &[u8]) -> Self {
         let (from, within) = (Some(from.into()), Subject::new());
-        Self { over, from, within, at_once: ROWS_AT_ONCE, lent: Lent::default() }
+        Self { over, from, within, leaps: None, at_once: ROWS_AT_ONCE, lent: Lent::default() }
     }
 
     #[must_use]
     pub fn within(self, prefix: &[u8]) -> Self {
         Self { within: prefix.into(), ..self }
+    }
+
+    /// It leaps over what is gone, and may lack pages for that which are far ahead.
+    #[must_use]
+    pub fn leaping(self) -> Self {
+        Self { leaps: Some(Leaps::default()), ..self }
     }
 
     /// Whether others may want the pages that are read for it: those of a merge are about to go.
@@ -82,7 +91,7 @@ impl Scan {
     }
 
     /// Where it would go on.
-    pub fn rest(self) -> Option<Subject> {
+    pub fn rest(&self) -> Option<Subject> {
         self.from.as_deref().map(Subject::from)
     }
 
@@ -90,6 +99,7 @@ impl Scan {
     pub fn pass_over(&mut self, lost: &Missing) {
         let Over::Tables(tables) = &self.over else { unreachable!("a merge leaves out nothing") };
         assert_eq!(tables.len(), 1, "it is known in which table the page was wanted");
+        assert!(self.leaps.is_none(), "nothing stands between its place and the page");
         self.from = lost.last.strip_prefix(&[tables[0] as u8]).map(|name| behind(name).to_vec());
     }
 }
@@ -220,6 +230,17 @@ impl Tree {
         if let Some(end) = self.gaps.borrow().end_of(&gap) {
             end.clone_into(from);
         }
+        if let Some(leaps) = &mut scan.leaps
+            && from.starts_with(&scan.within)
+            && leaps.is_due(scan.at_once)
+        {
+            if let Some((until, rows)) = self.leap(tables, from, leaps, &scan.lent)? {
+                until[..].clone_into(from);
+                self.gaps.borrow_mut().note(gap.up_to(until, rows), 0);
+                scan.lent = Lent::default();
+            }
+            return Ok(false);
+        }
         let shown = self.show_rows(scan, |row| {
             goes_on &= row.value.is_none();
             if goes_on {
@@ -256,6 +277,9 @@ impl Tree {
             let step = visit(row)?;
             if row.value.is_none() && matches!(scan.over, Over::Tables(_)) {
                 self.runs.passed_over.update(|rows| rows + count as u64);
+            }
+            if let Some(leaps) = &mut scan.leaps {
+                leaps.gone = if row.value.is_none() { leaps.gone + count } else { 0 };
             }
             from.clear();
             from.extend_from_slice(place);

@@ -107,7 +107,7 @@ impl World {
 
     fn scan(&mut self, tables: &[Table], from: &[u8], seeks: bool) {
         let next = |name: &[u8]| if seeks { [name, &[0xff]].concat().into() } else { behind(name) };
-        let (mut scan, mut found) = (Scan::of(tables, from), Vec::new());
+        let (mut scan, mut found) = (Scan::of(tables, from).leaping(), Vec::new());
         scan.at_once = 1 + from.len();
         self.walk(&mut scan, &mut |row| {
             let Some(value) = row.value else { return Ok(Step::Next) };
@@ -298,4 +298,62 @@ fn much_garbage_is_passed_over_once_and_hides_nothing_that_is_set_within_it() {
     }
     let [gone, live] = gone_and_live(&mut world);
     assert!(live == 4 && gone <= 4 * scan::ROWS_AT_ONCE, "{live} rows, and {gone} that are gone");
+}
+
+#[test]
+fn the_first_scan_leaps_over_what_was_deleted_also_after_a_restart() {
+    const ROWS: u32 = 200_000;
+    let mut world = World::new();
+    let subject = |at: u32| Table::Keys.subject(&at.to_be_bytes());
+    (0..ROWS).for_each(|at| world.set(subject(at), Some(at.to_le_bytes().repeat(20))));
+    world.apply(&Operation::Restart);
+    world.apply(&Operation::Cache(2 << 20));
+    for third in 0..3 {
+        world.write(USUAL);
+        for at in (third..ROWS).step_by(3).filter(|at| *at != 123_456) {
+            world.get(&subject(at));
+            world.set(subject(at), None);
+        }
+    }
+    let (mut rows, before) = ([0, 0], world.reads);
+    world.walk(&mut Scan::of(&[Table::Keys], &[]).leaping(), &mut |row| {
+        rows[usize::from(row.value.is_some())] += 1;
+        Ok(Step::Next)
+    });
+    let ([gone, live], reads) = (rows, world.reads - before);
+    assert!(live == 1 && gone < 3000 && reads < 100, "{live} rows, {gone} gone, {reads} reads");
+}
+
+/// Whole ranges come and go, and single rows within them, also between two goes of a scan.
+#[test]
+fn no_leap_passes_a_row_that_has_a_value() {
+    check_seeds("no_leap_passes_a_row_that_has_a_value", 4, |seed| {
+        let (mut world, mut prng) = (World::new(), Prng::new(seed));
+        let mut scan = Scan::of(&[Table::Keys], &[]).leaping();
+        let mut reached = Table::Keys.subject(&[]);
+        for _ in 0..150 {
+            world.apply(&Operation::Cache([40_000, u64::MAX][seed as usize % 2]));
+            let (table, first) = (Table::ALL[prng.index(2)], prng.below(500) as u16);
+            let length = [None, None, None, Some(9), Some(1500)][prng.index(5)];
+            for at in first..first + [1, 30, 200][prng.index(3)] {
+                world.apply(&Operation::Set(table, at.to_be_bytes().into(), length));
+            }
+            (0..4).for_each(|_| world.apply(&draw(&mut prng)));
+            world.tree.gaps.take();
+            world.scan(&Table::ALL[..=prng.index(2)], &[], false);
+
+            world.tree.gaps.take();
+            scan.at_once = 2;
+            let mut shown = Vec::new();
+            let gone_on = world.tree.go_on(&mut scan, &mut |row| {
+                shown.extend(row.value.map(|_| Subject::from(row.subject)));
+                Ok(Step::Next)
+            });
+            gone_on.err().into_iter().for_each(|lack| world.read(lack, &mut scan.lent));
+            let place = scan.rest().map(|name| Table::Keys.subject(&name));
+            let place = place.unwrap_or(Table::Spent.subject(&[]));
+            let passed = world.model.range(std::mem::replace(&mut reached, place.clone())..place);
+            assert!(passed.map(|(subject, _)| subject).eq(&shown));
+        }
+    });
 }
