@@ -91,6 +91,8 @@ pub struct Drive<R: Runtime, S: Storage> {
     will_tidy: Cell<bool>,
     merges: Attempts,
     merge_steps: Progress,
+    /// By which changes are ahead of the merge that has to make room for them.
+    ahead_bytes: Cell<u64>,
     discards: Attempts,
     compactions: Attempts,
 }
@@ -483,7 +485,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             self.recall(needs).await?;
             let seen = self.journal.room_seen();
             let (entries, bytes) = bound(&self.state.borrow());
-            if let Some(reservation) = self.try_reserve(entries, bytes)? {
+            if let Some(reservation) = self.try_reserve(needs, entries, bytes)? {
                 return Ok(reservation);
             }
             if in_line.is_none() {
@@ -492,17 +494,22 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             if let Some(error) = self.checkpoints.recent_failure(self.runtime.now()) {
                 return Err(error);
             }
-            if !self.is_making_room() {
+            if !self.holds_back(needs) {
                 self.start_checkpoint();
             }
             self.journal.room_after(seen).await?;
         }
     }
 
-    /// `None`: not before a checkpoint or a merge. Where checkpoints fail, only the journal is a limit: deletions may
-    /// make room.
-    fn try_reserve(&self, entries: usize, bytes: usize) -> Result<Option<Reservation<R, S>>> {
-        let waits = self.state.borrow().index.is_overfull() || self.is_making_room();
+    /// `None`: not before a checkpoint or a step of a merge. Where checkpoints fail, only the journal is a limit:
+    /// deletions may make room.
+    fn try_reserve(
+        &self,
+        needs: &Needs<'_>,
+        entries: usize,
+        bytes: usize,
+    ) -> Result<Option<Reservation<R, S>>> {
+        let waits = self.state.borrow().index.is_overfull() || self.holds_back(needs);
         match waits && self.checkpoints.failure().is_none() {
             true => Ok(None),
             false => self.journal.try_reserve(entries, bytes),
@@ -521,6 +528,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         mutation: Mutation,
         urgent: bool,
     ) -> u64 {
+        self.note_change(&mutation);
         let number = self.journal.append(reservation, mutation, urgent);
         if self.journal.is_half_full() || self.state.borrow().index.wants_checkpoint() {
             self.try_checkpoint();

@@ -63,6 +63,9 @@ impl Mutation {
     pub fn is_empty(&self) -> bool {
         self.encoded.is_empty()
     }
+    pub fn bytes(&self) -> usize {
+        self.encoded.len() + self.trailing.iter().map(|(_, bytes)| bytes.len()).sum::<usize>()
+    }
 
     fn parts(&self) -> impl Iterator<Item = &[u8]> + Clone {
         let mut from = 0;
@@ -274,7 +277,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     }
 
     fn push(&self, mutation: Mutation, allowed: BlockCount) -> u64 {
-        let bytes: usize = mutation.parts().map(<[u8]>::len).sum();
+        let bytes = mutation.bytes();
         let blocks = Self::blocks_of(bytes);
         assert!(blocks <= allowed, "a mutation of {blocks:?} was reserved {allowed:?}");
         let mut ring = self.ring.borrow_mut();

@@ -131,7 +131,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return None;
         }
         let (entries, bytes) = self.state.borrow().bound_of(request);
-        self.try_reserve(entries, bytes).ok().flatten()
+        self.try_reserve(&needs, entries, bytes).ok().flatten()
     }
 
     fn recall_at_once(&self, needs: &Needs<'_>) -> bool {

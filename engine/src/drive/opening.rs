@@ -141,6 +141,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             will_tidy: Cell::default(),
             merges: Attempts::default(),
             merge_steps: Progress::default(),
+            ahead_bytes: Cell::default(),
             discards: Attempts::default(),
             compactions: Attempts::default(),
         })

@@ -2,8 +2,9 @@
 //!
 //! A deletion adds up to twice as much to the index as its key has there, and only a merge takes both away. Deletions
 //! may come faster than that, so no reserve alone is enough. Instead the room for a merge of all runs is kept. A drive
-//! that is full begins that merge early, and changes wait for it rather than take its room. Afterwards the index is
-//! about as long as before: a settled tombstone is no longer than the record that it replaces.
+//! that is full begins that merge early, and changes keep step with it: each piece lets in as many as make the next merge
+//! due when this one ends. Afterwards the index is about as long as before: a settled tombstone is no longer than the
+//! record that it replaces. What the store writes for itself is little, and is never held back.
 
 use std::rc::Rc;
 
@@ -11,8 +12,11 @@ use super::runs::RUNS;
 use super::{Drive, RETRY, State};
 use crate::error::{Error, Result};
 use crate::format::Extent;
+use crate::index::memory::Needs;
+use crate::journal::Mutation;
 use crate::seam::{Runtime, Storage};
 use crate::segment::{Room, Stream};
+use crate::tree::run::GROWTH;
 use crate::units::BlockCount;
 
 /// Segments by which the storage is grown, at least and at most.
@@ -118,9 +122,28 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Whether changes have to wait, since the index needs what room there is to get shorter.
-    pub(super) fn is_making_room(&self) -> bool {
+    /// Whether the index needs what room there is to get shorter.
+    fn is_making_room(&self) -> bool {
         self.is_writing_index() && self.state.borrow().is_cramped()
+    }
+
+    /// Whether a change has to wait for the next step of a merge.
+    pub(super) fn holds_back(&self, change: &Needs<'_>) -> bool {
+        self.is_making_room()
+            && self.ahead_bytes.get() >= self.state.borrow().bytes_of_step()
+            && !change.is_of_system()
+    }
+
+    /// A mutation takes no more of the segments than of the journal, about.
+    pub(super) fn note_change(&self, mutation: &Mutation) {
+        let ahead = self.is_making_room().then(|| self.ahead_bytes.get() + mutation.bytes() as u64);
+        self.ahead_bytes.set(ahead.unwrap_or(0));
+    }
+
+    pub(super) fn note_merge_step(&self) {
+        self.ahead_bytes.update(|ahead| ahead.saturating_sub(self.state.borrow().bytes_of_step()));
+        self.merge_steps.advance(self.merge_steps.reached() + 1);
+        self.journal.announce_room();
     }
 
     pub(super) fn full(&self) -> Error {
@@ -169,16 +192,22 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 }
 
 impl State {
+    /// Of changes, that one step of a merge lets in.
+    fn bytes_of_step(&self) -> u64 {
+        BlockCount(self.index.shape().piece_blocks.into()).bytes() / GROWTH
+    }
+
     /// Blocks that a merge leaves free, for the next checkpoint; and for the manifest of one that is under way.
     pub(super) fn merge_reserve(&self) -> BlockCount {
         let changed = BlockCount::covering(self.index.changed_bytes());
         BlockCount(changed.0 + 2 * self.manifest_blocks().0 + self.segments.segment_length().0)
     }
 
-    /// Blocks with which a merge of all runs comes to its end.
+    /// Blocks with which a merge of all runs comes to its end, and those of the changes that it lets in.
     fn room_to_merge(&self) -> BlockCount {
         let segment = self.segments.segment_length().0;
-        let taken = self.index.tree.runs().blocks().0.min(MERGE_SEGMENTS * segment);
+        let index = self.index.tree.runs().blocks().0;
+        let taken = index.min(MERGE_SEGMENTS * segment + index / GROWTH);
         BlockCount(self.merge_reserve().0 + taken + segment)
     }
 

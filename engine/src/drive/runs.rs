@@ -1,8 +1,8 @@
 //! Writing the runs of the index, piece by piece, with turns for others in between: the one of a checkpoint, and in
 //! the background those that are merged ([`crate::tree::run`] says which).
 //!
-//! No request waits for a merge, but on a drive that is full ([`super::room`]). One that falls behind takes longer
-//! turns; only where that does not help either, checkpoints wait, so that runs cannot become ever more.
+//! No request waits for a merge, but for its next step on a drive that is full ([`super::room`]). One that falls behind
+//! takes longer turns; only where that does not help either, checkpoints wait, so that runs cannot become ever more.
 
 use std::rc::Rc;
 
@@ -70,7 +70,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let mut more = Ok(true);
             while more == Ok(true) && drive.check_sound().is_ok() {
                 more = drive.merge_a_piece().await;
-                drive.merge_steps.advance(drive.merge_steps.reached() + 1);
+                drive.note_merge_step();
                 drive.tidy_up();
             }
             drive.merge_steps.advance(drive.merge_steps.reached() + 1);

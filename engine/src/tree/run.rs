@@ -21,7 +21,7 @@ const GARBAGE: u64 = 5;
 /// And when scans have passed over so many times as much garbage as there are rows: that has cost what a merge does.
 const PASSED_OVER: u64 = 2;
 /// And on a drive that is full, when this part of their blocks has come since the first of them.
-const GROWTH: u64 = 16;
+pub const GROWTH: u64 = 16;
 
 /// Rows in order, each subject once.
 #[derive(Default, Debug)]

@@ -3,17 +3,20 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::drive::Drive;
+use basalt_engine::Error;
+use basalt_engine::drive::{Begun, Drive, Format};
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::seam::Clock;
-use basalt_engine::sim::{Prng, SimDisk, check_seeds};
+use basalt_engine::sim::{Latency, Prng, SimDisk, SimRuntime, check_seeds};
 use basalt_engine::superblock::SetCount;
-use basalt_engine::units::{BlockCount, OperationId, Slot};
+use basalt_engine::units::{BlockCount, Incarnation, Key, Keyspace, OperationId, PayloadId, Slot};
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 
 use crate::support::{
-    EPOCH, SEGMENT_BLOCKS, SEGMENTS_START, SimDrive, audit, format, in_world, key, request, settle,
+    EPOCH, SEGMENT_BLOCKS, SEGMENTS_START, SimDrive, audit, format, in_world, key, layout, record,
+    request, settle, stage_run,
 };
 
 /// Empty objects until one is refused, with names that have nothing in common and any of these lengths.
@@ -31,16 +34,17 @@ async fn fill(drive: &Rc<SimDrive>, prng: &mut Prng, lengths: &[usize]) -> Vec<(
     }
 }
 
-async fn empty(drive: &Rc<SimDrive>, objects: &[(String, u128)], side_by_side: usize) {
+async fn delete(drive: &Rc<SimDrive>, (name, id): &(String, u128)) {
     let slot = Slot::first(0);
-    let delete = async |(name, id): &(String, u128)| {
-        let base = Some(Certificate { slot, operation: OperationId(*id) });
-        let reply =
-            drive.handle(request(&key(name), slot.next(), base, Kind::Tombstone, !id)).await;
-        assert!(matches!(reply, Reply::Accepted { .. }), "{reply:?}");
-        settle(drive, name, slot.next(), !id).await;
-    };
-    futures_util::stream::iter(objects).for_each_concurrent(side_by_side, delete).await;
+    let base = Some(Certificate { slot, operation: OperationId(*id) });
+    let reply = drive.handle(request(&key(name), slot.next(), base, Kind::Tombstone, !id)).await;
+    assert!(matches!(reply, Reply::Accepted { .. }), "{reply:?}");
+    settle(drive, name, slot.next(), !id).await;
+}
+
+async fn empty(drive: &Rc<SimDrive>, objects: &[(String, u128)], side_by_side: usize) {
+    let (slot, all) = (Slot::first(0), futures_util::stream::iter(objects));
+    all.for_each_concurrent(side_by_side, |object| delete(drive, object)).await;
     let keys = objects.iter().map(|(name, _)| (key(name), slot.next())).collect();
     let reply = drive.handle(Request::Purge { epoch: EPOCH, keys }).await;
     assert!(matches!(reply, Reply::Done), "{reply:?}");
@@ -94,5 +98,64 @@ fn all_keys_of_a_full_drive_are_deleted_in_any_order() {
             );
         });
         audit(&disk);
+    });
+}
+
+/// Works on a drive of so many segments of so many blocks. Its reads are slow, and with them its merges.
+fn with_segments(
+    count: u64,
+    blocks: u64,
+    work: impl AsyncFnOnce(&Rc<SimDrive>, &SimRuntime) + 'static,
+) {
+    let disk = SimDisk::new(1, BlockCount(SEGMENTS_START + count * blocks));
+    let read = Duration::from_millis(9)..Duration::from_millis(10);
+    disk.set_latency(Latency { read, slow_ppm: 0, ..Latency::default() });
+    in_world(&disk, 1, |storage, runtime| async move {
+        let format = Format { segment_blocks: Some(BlockCount(blocks)), ..format() };
+        Drive::format(&runtime, &storage, &format).await.expect("the disk is well");
+        let opened = Drive::open_within(runtime.clone(), storage, SetCount::default(), 4 << 20);
+        work(&opened.await.expect("it opens"), &runtime).await;
+    });
+    audit(&disk);
+}
+
+/// Takes all the room that repair may, with shards whose ids begin at `first`. Says how many they are.
+async fn fill_by_repair(drive: &Rc<SimDrive>, first: u128) -> u128 {
+    let mut id = first;
+    loop {
+        let (name, payload, operation) = (key(&id.to_string()), PayloadId(id), OperationId(id));
+        let record = record(Kind::Data, operation, vec![layout(payload, 120_000)]);
+        let (epoch, key, slot) = (EPOCH, name.clone(), Slot::first(0));
+        drive.handle(Request::Learn { epoch, key, slot, record, copy: None }).await;
+        match stage_run(drive, payload, &name, operation, SEGMENT_BLOCKS - 1).await {
+            Reply::Done => id += 1,
+            Reply::Failed(Error::Full { .. }) => return id - first,
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
+fn deletions_and_the_system_go_on_while_a_full_drive_merges_all_of_its_index() {
+    with_segments(120, 128, async |drive, runtime| {
+        let objects = fill(drive, &mut Prng::new(1), &[800]).await;
+        runtime.sleep(Duration::from_secs(60)).await;
+        fill_by_repair(drive, 1).await;
+        let (mut longest, mut overtaken) = (Duration::ZERO, 0);
+        let is_taken_at_once = |key: Key, id| {
+            let begun = drive.begin(request(&key, Slot::first(0), None, Kind::Tombstone, id));
+            !matches!(begun, Begun::Later(_))
+        };
+        for (some, id) in objects.chunks(4).zip(1..).take(500) {
+            let started = runtime.now();
+            join_all(some.iter().map(|object| delete(drive, object))).await;
+            longest = longest.max(runtime.now().since(started));
+            if !is_taken_at_once(key(&format!("other {id}")), id) {
+                let own = Key::new(Keyspace::System, Incarnation(0), &id.to_be_bytes());
+                overtaken += u32::from(is_taken_at_once(own, id));
+            }
+        }
+        assert!(longest < Duration::from_millis(300), "deletions took {longest:?}");
+        assert!(overtaken > 10, "keys of the system went before others {overtaken} times");
     });
 }
