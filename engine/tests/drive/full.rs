@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 
 use crate::support::{
     EPOCH, SEGMENT_BLOCKS, SEGMENTS_START, SimDrive, audit, format, in_world, key, layout, record,
-    request, settle, stage_run,
+    request, settle, small, stage_run,
 };
 
 /// Empty objects until one is refused, with names that have nothing in common and any of these lengths.
@@ -158,4 +158,46 @@ fn deletions_and_the_system_go_on_while_a_full_drive_merges_all_of_its_index() {
         assert!(longest < Duration::from_millis(300), "deletions took {longest:?}");
         assert!(overtaken > 10, "keys of the system went before others {overtaken} times");
     });
+}
+
+#[test]
+fn compaction_makes_room_where_repair_has_none() {
+    for is_packed in [false, true] {
+        with_segments(90, SEGMENT_BLOCKS, async move |drive, runtime| {
+            let (orphans, operation) = ((1..=96).map(PayloadId), OperationId(1));
+            for payload in orphans.clone() {
+                let (key, shard) = (key("orphan"), small(payload, 20_000));
+                let reply = match is_packed {
+                    true => {
+                        drive.handle(Request::StageSmall { payload, key, operation, shard }).await
+                    }
+                    false => stage_run(drive, payload, &key, operation, 4).await,
+                };
+                assert!(matches!(reply, Reply::Done), "{reply:?}");
+            }
+            fill(drive, &mut Prng::new(1), &[800]).await;
+            let mut first = 1000;
+            while fill_by_repair(drive, first).await > 0 {
+                runtime.sleep(Duration::from_secs(60)).await;
+                first += 1000;
+            }
+            // Tombstones take some of what repair has left.
+            for id in 0..100 {
+                let key = key(&format!("{id:04}").repeat(200));
+                drive.handle(request(&key, Slot::first(0), None, Kind::Tombstone, id)).await;
+            }
+            runtime.sleep(Duration::from_secs(60)).await;
+            // No segment becomes empty by this.
+            for payload in orphans.filter(|payload| payload.0 % 4 > 0) {
+                drive.handle(Request::Discard { payload }).await;
+            }
+            for _ in 0..8 {
+                // A merge may take the same room for a while.
+                assert!(matches!(drive.compact().await, Ok(()) | Err(Error::Full { .. })));
+                runtime.sleep(Duration::from_secs(60)).await;
+            }
+            let repaired = fill_by_repair(drive, first + 1).await;
+            assert!(repaired >= 2, "room for {repaired} shards; packed: {is_packed}");
+        });
+    }
 }
