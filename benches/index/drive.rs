@@ -71,6 +71,7 @@ async fn grow(runtime: &GlommioRuntime, path: &Path, plan: &Plan) {
         opened.await.expect("it opens")
     };
     let (mut drive, mut had) = (open(storage).await, 0);
+    drive.mark_formed().await.expect("the drive works");
     tell_state(&drive, "new").await;
     for &size in &plan.sizes {
         heading("Basalt", size);

@@ -17,8 +17,8 @@ use crate::objects::{key, operation, tombstone};
 const APART: u64 = 101;
 /// As the purge of a set asks for them.
 const PAGE_KEYS: u32 = 1024;
-/// Longer than a drive waits before it writes a checkpoint for the sake of garbage.
-const REST: Duration = Duration::from_secs(25);
+/// Longer than a drive waits before it writes a checkpoint for the sake of garbage, and a core before it gives memory back.
+const REST: Duration = Duration::from_secs(60);
 
 pub(crate) async fn empty(runtime: &GlommioRuntime, drive: &OneDrive, objects: u64) {
     tell_state(drive, "full").await;

@@ -8,7 +8,7 @@
 //! place is free ([`slabs`]), so nothing is locked and no count is shared.
 //!
 //! The memory of an arena is mapped once and stays mapped for the life of the process: a buffer
-//! may outlive the core that lent it.
+//! may outlive the core that lent it. The pages at its end go back to the kernel while nobody needs them.
 
 mod slabs;
 
@@ -29,6 +29,10 @@ use crossbeam_queue::ArrayQueue;
 
 use crate::units::{BLOCK_BYTES, BlockCount};
 use slabs::{SLAB_BLOCKS, Slabs};
+
+/// Memory is given back in whole huge pages, so that it comes again as such; and of so many slabs in one go.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
+const SLABS_AT_ONCE: u32 = 8;
 
 thread_local! {
     /// The arena of the core that runs on this thread.
@@ -309,6 +313,29 @@ impl Arena {
         BlockCount((self.inner.region.length_bytes / BLOCK_BYTES) as u64)
     }
 
+    /// Gives the kernel some of the memory that was not lent since the call before.
+    pub fn shrink(&self) {
+        self.take_in_returned();
+        let (region, unused) =
+            (self.inner.region, self.inner.slabs.borrow_mut().unused(SLABS_AT_ONCE));
+        let [from, until] = [unused.start, unused.end].map(|slab| {
+            let (start, offset) =
+                (region.start.addr().get(), (slab * SLAB_BLOCKS) as usize * BLOCK_BYTES);
+            ((start + offset).next_multiple_of(HUGE_PAGE_BYTES) - start).min(region.length_bytes)
+        });
+        if from < until {
+            // SAFETY: the range is within the mapping, and no buffer stands in or behind the first unused slab. It reads
+            // as zeros afterwards, or stays as it is.
+            unsafe {
+                libc::madvise(
+                    region.start.add(from).as_ptr().cast(),
+                    until - from,
+                    libc::MADV_DONTNEED,
+                )
+            };
+        }
+    }
+
     fn take_in_returned(&self) {
         let mut slabs = self.inner.slabs.borrow_mut();
         while let Some(first_block) = self.inner.region.returned.pop() {
@@ -379,6 +406,20 @@ mod tests {
 
     fn arena(slabs: u64) -> Arena {
         Arena::map(slabs * u64::from(SLAB_BLOCKS) * 4096, || {}).expect("memory")
+    }
+
+    #[test]
+    fn an_arena_gives_back_what_was_not_lent_for_a_while_and_nothing_else() {
+        let arena = arena(4);
+        let take = || arena.take(Arena::BUFFER_MAX).expect("room");
+        let mut buffers = [(); 4].map(|()| take());
+        buffers.iter_mut().for_each(|buffer| buffer.fill(7));
+        let kept = buffers.into_iter().nth(1).expect("there are four");
+        for (calls, found) in [(1, [7, 7, 7]), (2, [7, 0, 0])] {
+            (0..calls).for_each(|_| arena.shrink());
+            assert_eq!([(); 3].map(|()| take()).map(|buffer| buffer[buffer.len() - 1]), found);
+        }
+        assert!(kept.iter().all(|byte| *byte == 7));
     }
 
     #[test]

@@ -402,8 +402,8 @@ impl Index {
 
     /// Forgets `count` things of each kind. Says whether there are more. What is left is no index.
     pub fn forget(&mut self, count: usize) -> bool {
-        self.keys.shrink_to(0, count, |_| true)
-            | self.payloads.shrink_to(0, count, |_| true)
+        self.keys.shrink_to((0, 0), count, |_| true)
+            | self.payloads.shrink_to((0, 0), count, |_| true)
             | self.tree.forget(count)
     }
 }

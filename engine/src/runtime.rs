@@ -9,7 +9,7 @@
 //! - [`post`] is messages between cores; [`net`] is TCP, and [`spread`] gives each core its share of
 //!   connections.
 //! - [`signals`] is SIGTERM and SIGINT; [`limits`] is what the operating system must grant;
-//!   [`watchdog`] cures the one known defect of glommio that could stop a core.
+//!   [`watchdog`] cures the one known defect of glommio that could stop a core; [`shrinking`] gives memory back.
 //!
 //! Facts about glommio 0.9.0 that everything here leans on:
 //! - Its executor may park although tasks are runnable; see [`watchdog`].
@@ -27,6 +27,7 @@ pub mod limits;
 pub mod net;
 pub mod post;
 mod ring;
+mod shrinking;
 pub mod signals;
 pub mod spread;
 pub mod storage;

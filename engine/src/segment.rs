@@ -315,11 +315,11 @@ impl Segments {
                 return true;
             }
             segment.filled = 0;
-            if !segment.open {
-                partial.remove(&index);
-                empty.insert(index);
-                self.emptied.insert(index);
-            }
+            segment.open = false;
+            self.open = self.open.map(|open| open.filter(|open| *open != index));
+            partial.remove(&index);
+            empty.insert(index);
+            self.emptied.insert(index);
             false
         });
     }

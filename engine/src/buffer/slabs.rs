@@ -9,6 +9,7 @@
 //! to 512 leaves at most four blocks of it unused.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use crate::units::BlockCount;
 
@@ -31,6 +32,9 @@ pub(super) struct Slabs {
     /// By class: slabs with places in use and places free.
     partial: [BTreeSet<u32>; CLASSES.len()],
     taken_blocks: u64,
+    /// No slab from the first of these on was in use since [`Self::unused`] was asked; none from the second on has memory.
+    used_end: u32,
+    touched_end: u32,
 }
 
 impl Slabs {
@@ -40,6 +44,8 @@ impl Slabs {
             empty: (0..slab_count).collect(),
             partial: Default::default(),
             taken_blocks: 0,
+            used_end: 0,
+            touched_end: 0,
         }
     }
 
@@ -66,10 +72,22 @@ impl Slabs {
 
     fn begin_slab(&mut self, class: usize) -> Option<u32> {
         let slab_index = self.empty.pop_first()?;
+        self.used_end = self.used_end.max(slab_index + 1);
+        self.touched_end = self.touched_end.max(self.used_end);
         let places = places_of(class);
         self.slabs[slab_index as usize] = Slab { class, free: (0..places).rev().collect() };
         self.partial[class].insert(slab_index);
         Some(slab_index)
+    }
+
+    /// The last slabs that have memory, `count` at most, if they were not in use since the call before. They count as
+    /// untouched from now on.
+    pub(super) fn unused(&mut self, count: u32) -> Range<u32> {
+        let unused = self.used_end.max(self.touched_end.saturating_sub(count))..self.touched_end;
+        self.touched_end = unused.start;
+        let last = (0..self.used_end).rfind(|slab| !self.empty.contains(slab));
+        self.used_end = last.map_or(0, |last| last + 1);
+        unused
     }
 
     /// Gives back the place whose first block is `first_block`.

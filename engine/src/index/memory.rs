@@ -3,10 +3,11 @@
 //! | what | of the limit |
 //! |---|---|
 //! | what changed since a checkpoint, small payloads included | one begins at 1/4, writes wait at 5/8 |
-//! | keys and payloads that were asked for lately | 1/8 |
+//! | keys and payloads that were asked for lately | 1/8, and hardly more of them than the drive has |
 //! | pieces in the making, pages that are lent | 1/8 |
 //! | pages | what the others leave |
 
+use super::counts::Totals;
 use super::rows::{payload_name, payload_of};
 use super::{Held, Index, KeyEntry, Payload, Place, payloads_here};
 use crate::acceptor::KeyState;
@@ -21,6 +22,8 @@ use crate::units::{BLOCK_BYTES, Key, Keyspace, PayloadId};
 
 /// For recent keys, and as much for payloads: beyond that pages, which hold ten times as many, are the better use.
 const RECENT_BYTES_MAX: u64 = 128 << 20;
+/// Recent things beyond as many as the drive has: those that are not there are remembered too.
+const ABSENT_MAX: u64 = 256;
 /// Rows that have changed, however much memory there is: they are looked up again when the drive opens.
 const MEMTABLE_BYTES_MAX: u64 = 12 << 20;
 const PIECE_BYTES: (u64, u64) = (256 << 10, 8 << 20);
@@ -146,7 +149,8 @@ impl Index {
 
     /// Lets go of what is beyond the limit. Only what is at hand knows its mutation: so that has to be `durable`.
     pub fn make_room(&mut self, durable: u64) {
-        let recent = (self.memory_limit / 16).min(RECENT_BYTES_MAX);
+        let Totals { keys, held, .. } = self.counts.totals();
+        let recent = ((self.memory_limit / 16).min(RECENT_BYTES_MAX), keys.max(held) + ABSENT_MAX);
         self.keys.shrink_to(recent, LOOKED_AT_ONCE, |entry| entry.mutation <= durable);
         self.payloads.shrink_to(recent, LOOKED_AT_ONCE, |entry| {
             entry.held.as_ref().is_none_or(|held| held.mutation <= durable)

@@ -111,15 +111,17 @@ impl<K: Hash + Eq + Clone + Debug, V> Recent<K, V> {
         self.bytes
     }
 
-    /// Lets go of what `may_go`, and looks at `count` at most. Says whether it still takes more than `limit`.
+    /// Lets go of what `may_go`, and looks at `count` at most. Says whether it still has more bytes or more
+    /// things than its limit.
     pub(super) fn shrink_to(
         &mut self,
-        limit: u64,
+        (bytes, things): (u64, u64),
         count: usize,
         may_go: impl Fn(&V) -> bool,
     ) -> bool {
+        let is_beyond = |it: &Self| it.bytes > bytes || it.table.len() as u64 > things;
         for _ in 0..count.min(2 * self.table.len()) {
-            if self.bytes <= limit {
+            if !is_beyond(self) {
                 break;
             }
             let (number, kept) = self.queue.pop().expect("something takes these bytes");
@@ -132,7 +134,12 @@ impl<K: Hash + Eq + Clone + Debug, V> Recent<K, V> {
                 ticket.remove();
             }
         }
-        self.bytes > limit
+        let wanted = 2 * self.table.len().max(TOGETHER);
+        if self.table.num_buckets() > 8 * wanted {
+            self.table.shrink_to(wanted, |it| widened(it.hash));
+            self.queue.chunks.shrink_to_fit();
+        }
+        is_beyond(self)
     }
 }
 

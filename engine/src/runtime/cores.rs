@@ -23,7 +23,7 @@ use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use super::doorbell::{Core, Door, Signal};
 use super::limits::{self, Refusal};
 use super::tasks::panic_text;
-use super::{GlommioRuntime, watchdog};
+use super::{GlommioRuntime, shrinking, tasks, watchdog};
 
 /// Number of a core in this process, from 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -224,6 +224,7 @@ where
     let door =
         Door::open(&core).map_err(|error| format!("its doorbell cannot be read: {error}"))?;
     let runtime = GlommioRuntime::new(Rc::clone(&core));
+    tasks::spawn(&core, shrinking::shrink(core.arena.clone()));
     let main = beating(&core, AssertUnwindSafe(async { main(runtime).await }).catch_unwind());
     let ended = main.await.map_err(|panic| panic_text(&*panic).to_owned());
     door.close().await;

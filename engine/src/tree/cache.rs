@@ -112,16 +112,16 @@ impl Cache {
         round.order.push_back((Rc::downgrade(piece), block));
         round.pages += 1;
         round.bytes += weight(piece, block, page);
-        if round.order.len() > 2 * round.pages {
-            (0..4).for_each(|_| round.look_at_next(|_| true));
-        }
+        round.drop_retired();
     }
 
     /// Lets go of all pages of `piece`, and takes none again.
     pub fn forget(&mut self, piece: &Piece) {
         let cached = piece.cached.replace(Cached { is_retired: true, ..Cached::default() });
         for (block, page) in cached.pages {
-            self.round_of(piece, block).count_out(weight(piece, block, &page));
+            let round = self.round_of(piece, block);
+            round.count_out(weight(piece, block, &page));
+            round.drop_retired();
         }
     }
 
@@ -149,6 +149,16 @@ fn goes_first(piece: &Piece, block: u32) -> bool {
 }
 
 impl Round {
+    /// Goes on by a few pages where most are of retired pieces.
+    fn drop_retired(&mut self) {
+        if self.order.len() > 2 * self.pages {
+            (0..4).for_each(|_| self.look_at_next(|_| true));
+        }
+        if self.order.capacity() > 8 * self.order.len() {
+            self.order.shrink_to(2 * self.order.len());
+        }
+    }
+
     fn look_at_next(&mut self, stays: impl FnOnce(&Page) -> bool) {
         let Some((weak, block)) = self.order.pop_front() else { return };
         let Some(piece) = weak.upgrade() else { return };

@@ -283,3 +283,29 @@ fn a_drive_that_is_full_of_keys_takes_their_deletion_and_is_empty_afterwards() {
     let live: u64 = segments.iter().map(|segment| segment.live_bytes).sum();
     assert!(live < 300 << 10, "{live} bytes are left");
 }
+
+#[test]
+fn keys_that_were_deleted_and_purged_leave_memory_and_room_as_they_were() {
+    let disk = disk();
+    // With memory for everything.
+    with_drive(&disk, 2, |drive, runtime| async move {
+        let free = async || match drive.handle(Request::Status).await {
+            Reply::Status(status) => status.free_bytes,
+            other => panic!("{other:?}"),
+        };
+        drive.mark_formed().await.expect("the disk is well");
+        let before = free().await;
+        write(&drive, &runtime, 1..3 * KEYS).await;
+        delete(&drive, 1..3 * KEYS).await;
+        let spent = |id| (key(&format!("key {id}")), Slot::first(0).next());
+        for keys in Vec::from_iter((1..3 * KEYS).map(spent)).chunks(500).map(Vec::from) {
+            let reply = drive.handle(Request::Purge { epoch: EPOCH, keys }).await;
+            assert!(matches!(reply, Reply::Done), "{reply:?}");
+        }
+        runtime.sleep(Duration::from_secs(60)).await;
+        assert!(digest(&drive, &key("key 1")).await.slots.is_empty());
+        let (memory, taken) = (drive.index_memory_bytes(), before - free().await);
+        assert!(memory < 256 << 10 && taken == 0, "{memory} bytes of memory, {taken} of the drive");
+    });
+    audit(&disk);
+}
