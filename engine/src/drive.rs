@@ -197,14 +197,20 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Answers a request that [`Self::begin`] gave back.
     pub async fn handle_later(self: &Rc<Self>, request: Request) -> Reply {
-        match self.answer(request).await {
-            Ok(reply) => reply,
-            Err(error) => Reply::Failed(error),
+        if let Err(error) = self.check_fit_for(&request) {
+            return Reply::Failed(error);
         }
+        let reply = match request {
+            Request::Digest { key, payload } => self.digest(&key, payload).await,
+            Request::ReadSmall { payload } => self.read_small(payload).await.map(Reply::Small),
+            // Their futures are long, and every read would be moved about with room for them.
+            request => Box::pin(self.dispatch(request)).await,
+        };
+        // What was fenced meanwhile answers nothing.
+        reply.and_then(|reply| self.journal.check().map(|()| reply)).unwrap_or_else(Reply::Failed)
     }
 
-    async fn answer(self: &Rc<Self>, request: Request) -> Result<Reply> {
-        self.check_open()?;
+    fn check_fit_for(&self, request: &Request) -> Result<()> {
         let reads_only = matches!(
             request,
             Request::ReadRun { .. }
@@ -213,21 +219,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 | Request::ClaimClosing { .. }
                 | Request::Status
         );
-        if !reads_only {
-            self.check_sound()?;
-        }
-        let reply = self.dispatch(request).await?;
-        if self.state.borrow().index.tree.runs().are_littered() {
-            self.merge_runs();
-        }
-        // What was fenced meanwhile answers nothing.
-        self.journal.check()?;
-        Ok(reply)
+        if reads_only { self.check_open() } else { self.check_sound() }
     }
 
     async fn dispatch(self: &Rc<Self>, request: Request) -> Result<Reply> {
-        match request {
-            Request::Digest { key, payload } => self.digest(key, payload).await,
+        let reply = match request {
+            Request::Digest { .. } | Request::ReadSmall { .. } => unreachable!("it was answered"),
             Request::Prepare { epoch, key, slot, ballot, base } => {
                 self.prepare(epoch, key, slot, ballot, base).await
             }
@@ -254,7 +251,6 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::ReadRun { payload, first_block, blocks } => {
                 self.read_run(payload, first_block, blocks).await
             }
-            Request::ReadSmall { payload } => self.read_small(payload).await.map(Reply::Small),
             Request::DoubtShard { payload, key } => self.doubt_shard(payload, key).await,
             Request::List(request) => self.list(&request).await,
             Request::Fingerprint(request) => self.fingerprint(&request).await,
@@ -283,7 +279,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::Closed { after, limit } => Ok(self.closed(after, limit)),
             Request::Status => Ok(Reply::Status(Box::new(self.status()))),
             Request::Usage { after, limit } => Ok(self.usage(after, limit)),
+        }?;
+        if self.state.borrow().index.tree.runs().are_littered() {
+            self.merge_runs();
         }
+        Ok(reply)
     }
 
     /// Whether what stands at the drive's place is still this drive: it is where it was, and its

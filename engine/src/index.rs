@@ -60,7 +60,7 @@ struct KeyEntry {
 }
 
 /// What went out of the table with a change, and has to be freed.
-pub type Freed = SmallVec<[(PayloadId, Held); 2]>;
+pub type Freed = Vec<(PayloadId, Held)>;
 
 /// What a change of a key did.
 pub struct Updated<T> {
@@ -85,6 +85,8 @@ pub struct Index {
     /// forgets them.
     doubted: BTreeSet<PayloadId>,
     memory_limit: u64,
+    /// Whether nothing was beyond that when room was last made, and nothing was kept since.
+    is_within_limit: bool,
     /// Room for the value of a row.
     value: Vec<u8>,
 }
@@ -110,6 +112,7 @@ impl Index {
             in_journal_bytes: 0,
             doubted: BTreeSet::new(),
             memory_limit,
+            is_within_limit: false,
             value: Vec::new(),
         }
     }
@@ -396,6 +399,7 @@ impl Index {
 
     /// Sets aside all that has changed, for a checkpoint: with the runs it is the index of this very moment.
     pub fn freeze(&mut self) -> Rc<Memtable> {
+        self.is_within_limit = false;
         self.counts.write_to(&mut self.tree);
         self.tree.freeze()
     }

@@ -40,7 +40,8 @@ use crate::format::{Extent, MalformedEntry};
 use crate::units::{BlockCount, BlockIndex};
 
 /// What a row is about: the number of its table, and a name within that.
-pub type Subject = SmallVec<[u8; 64]>;
+pub type Subject = SmallVec<[u8; INLINE_BYTES]>;
+const INLINE_BYTES: usize = 64;
 
 /// The tables, in their order. The numbers are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,10 +76,12 @@ impl Table {
 
     #[inline]
     pub fn subject(self, name: &[u8]) -> Subject {
-        let mut subject = Subject::with_capacity(1 + name.len());
-        subject.push(self as u8);
-        subject.extend_from_slice(name);
-        subject
+        let mut inline = [self as u8; INLINE_BYTES];
+        let Some(room) = inline.get_mut(1..=name.len()) else {
+            return Subject::from_vec([&[self as u8], name].concat());
+        };
+        room.copy_from_slice(name);
+        Subject::from_buf_and_len(inline, 1 + name.len())
     }
 }
 

@@ -71,17 +71,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Waits until what was done is durable, and answers.
     pub async fn finish(self: &Rc<Self>, pending: Pending) -> Reply {
-        match self.wait(pending).await {
-            Ok(reply) => reply,
-            Err(error) => Reply::Failed(error),
+        if let Err(error) = self.durable(pending.wait_for).await {
+            return Reply::Failed(error);
         }
-    }
-
-    async fn wait(self: &Rc<Self>, pending: Pending) -> Result<Reply> {
-        let Pending { wait_for, reply, lacking } = pending;
-        self.durable(wait_for).await?;
-        let Some(record) = lacking else { return Ok(reply) };
-        self.accepted(&record).await
+        let Some(record) = &pending.lacking else { return pending.reply };
+        Box::pin(self.accepted(record)).await.unwrap_or_else(Reply::Failed)
     }
 
     /// Does what `request` asks, in memory and at once. There is `room` for what it appends.
@@ -110,7 +104,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let request = self.without_doubt(request).await?;
         let room = self.reserve(&needs_of(&request), |state| state.bound_of(&request)).await?;
         let pending = self.do_in(room, request);
-        self.wait(pending).await
+        Ok(self.finish(pending).await)
     }
 
     /// Has a record taken for settled only if all payloads are here that the request lists: they need not be in memory

@@ -23,9 +23,9 @@ use crate::superseded;
 use crate::units::{Ballot, Epoch, Key, Keyspace, PayloadId, Slot};
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    pub(super) async fn digest(self: &Rc<Self>, key: Key, payload: bool) -> Result<Reply> {
-        self.recall(&Needs::digest(&key)).await?;
-        let (mut digest, wait_for) = self.state.borrow().digest(&key);
+    pub(super) async fn digest(self: &Rc<Self>, key: &Key, payload: bool) -> Result<Reply> {
+        self.recall(&Needs::digest(key)).await?;
+        let (mut digest, wait_for) = self.state.borrow().digest(key);
         self.durable(wait_for).await?;
         if payload {
             let last = digest.slots.last().and_then(|slot| slot.accepted.as_ref());

@@ -138,26 +138,34 @@ impl Index {
 
     pub(super) fn keep_key(&mut self, key: &Key, entry: KeyEntry) {
         let bytes = key.as_bytes().len() + entry.state.encoded_bytes() + 2 * SHARED_BYTES;
+        self.is_within_limit = false;
         self.keys.keep(key, entry, bytes);
     }
 
     pub(super) fn keep_payload(&mut self, payload: PayloadId, entry: Payload) {
         let keys = entry.names.iter().chain(entry.held.as_ref().map(|held| &held.origin.key));
         let bytes = keys.map(|key| key.as_bytes().len() + SHARED_BYTES).sum();
+        self.is_within_limit = false;
         self.payloads.keep(&payload, entry, bytes);
     }
 
     /// Lets go of what is beyond the limit. Only what is at hand knows its mutation: so that has to be `durable`.
     pub fn make_room(&mut self, durable: u64) {
+        if self.is_within_limit {
+            return;
+        }
         let Totals { keys, held, .. } = self.counts.totals();
         let recent = ((self.memory_limit / 16).min(RECENT_BYTES_MAX), keys.max(held) + ABSENT_MAX);
-        self.keys.shrink_to(recent, LOOKED_AT_ONCE, |entry| entry.mutation <= durable);
-        self.payloads.shrink_to(recent, LOOKED_AT_ONCE, |entry| {
+        let mut is_beyond =
+            self.keys.shrink_to(recent, LOOKED_AT_ONCE, |entry| entry.mutation <= durable);
+        is_beyond |= self.payloads.shrink_to(recent, LOOKED_AT_ONCE, |entry| {
             entry.held.as_ref().is_none_or(|held| held.mutation <= durable)
         });
         let usable = self.memory_limit - self.memory_limit / 8;
         let for_pages = usable.saturating_sub(self.bytes_beside_pages());
-        self.tree.cache_mut().shrink_to(for_pages, LOOKED_AT_ONCE);
+        is_beyond |= self.tree.cache_mut().shrink_to(for_pages, LOOKED_AT_ONCE);
+        // What is frozen leaves its room to pages.
+        self.is_within_limit = !is_beyond && self.tree.frozen().is_none();
     }
 
     /// Bytes of memory that the index may take.

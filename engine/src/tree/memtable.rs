@@ -3,8 +3,8 @@
 //! Invariant: a row stands in the first bundle of its table whose bound is not before its subject. The bound of the last
 //! one is behind all subjects of the table, and only that one may be empty.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, btree_map};
-use std::ops::Bound;
 
 use super::bundle::Bundle;
 use super::{Row, Subject, Table};
@@ -15,7 +15,7 @@ const ROW_BYTES: u64 = 112;
 #[derive(Default)]
 pub struct Memtable {
     /// Apart, so that the small ones, in which rows come and go, are soon searched.
-    tables: [BTreeMap<Subject, Bundle>; Table::ALL.len()],
+    tables: [BTreeMap<Bound, Bundle>; Table::ALL.len()],
     /// Of subjects and values.
     bytes: u64,
     rows: u64,
@@ -26,7 +26,7 @@ pub struct Memtable {
 pub struct Rows<'a> {
     bundle: Option<&'a Bundle>,
     next: usize,
-    following: btree_map::Range<'a, Subject, Bundle>,
+    following: btree_map::Range<'a, Bound, Bundle>,
 }
 
 impl<'a> Iterator for Rows<'a> {
@@ -47,13 +47,36 @@ fn length(value: Option<&[u8]>) -> u64 {
     value.map_or(0, <[u8]>::len) as u64
 }
 
-fn from_on(subject: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
-    (Bound::Included(subject), Bound::Unbounded)
+/// Ordered as its subject. A search compares dozens, most of which differ too soon for a call of `memcmp` to pay.
+#[derive(Clone, PartialEq, Eq)]
+struct Bound(Subject);
+
+impl Bound {
+    fn of(subject: &[u8]) -> Self {
+        Self(Subject::from_slice(subject))
+    }
+}
+
+impl Ord for Bound {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let (one, other) = (&self.0[..], &other.0[..]);
+        let words = one.as_chunks().0.iter().zip(other.as_chunks().0);
+        let mut orders =
+            words.map(|(one, other)| u64::from_be_bytes(*one).cmp(&u64::from_be_bytes(*other)));
+        orders.find(|order| order.is_ne()).unwrap_or_else(|| one.cmp(other))
+    }
+}
+
+impl PartialOrd for Bound {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl Memtable {
-    fn bundles_from(&self, subject: &[u8]) -> btree_map::Range<'_, Subject, Bundle> {
-        self.tables[usize::from(subject[0])].range::<[u8], _>(from_on(subject))
+    fn bundles_from(&self, subject: &[u8]) -> btree_map::Range<'_, Bound, Bundle> {
+        self.tables[usize::from(subject[0])].range(Bound::of(subject)..)
     }
 
     pub fn get(&self, subject: &[u8]) -> Option<Row<'_>> {
@@ -76,9 +99,9 @@ impl Memtable {
     pub(super) fn set(&mut self, subject: &[u8], had: bool, value: Option<&[u8]>) {
         let (bundles, end) = (&mut self.tables[usize::from(subject[0])], [subject[0] + 1]);
         if bundles.is_empty() {
-            bundles.insert(Subject::from_slice(&end), Bundle::default());
+            bundles.insert(Bound::of(&end), Bundle::default());
         }
-        let found = bundles.range_mut::<[u8], _>(from_on(subject)).next();
+        let found = bundles.range_mut(Bound::of(subject)..).next();
         let (bound, bundle) = found.expect("the last one takes what no other does");
         self.bytes += length(value);
         match bundle.find(subject) {
@@ -103,8 +126,8 @@ impl Memtable {
         }
         if let Some(half) = bundle.halve_if_full() {
             let last = half.row(half.rows() - 1).expect("it has rows");
-            bundles.insert(Subject::from_slice(last.subject), half);
-        } else if bundle.rows() == 0 && bound[..] != end {
+            bundles.insert(Bound::of(last.subject), half);
+        } else if bundle.rows() == 0 && bound.0[..] != end {
             let bound = bound.clone();
             bundles.remove(&bound);
         }

@@ -7,7 +7,7 @@ use basalt_engine::Error;
 use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{RUN_BLOCKS, seal_run, verify_blocks};
 use basalt_engine::drive::inspect::Inspection;
-use basalt_engine::drive::{Drive, Format};
+use basalt_engine::drive::{Begun, Drive, Format};
 use basalt_engine::record::Kind;
 use basalt_engine::request::{
     Certificate, ListAfter, ListRequest, Orphan, Refusal, Reply, Request, SetMap,
@@ -440,5 +440,17 @@ fn a_shard_that_is_opened_again_begins_anew() {
         assert!(matches!(open().await, Reply::Done));
         let holds = drive.handle(Request::Holds { payloads: vec![payload] }).await;
         assert!(matches!(holds, Reply::Holds(holds) if holds == [true]));
+    });
+}
+
+/// Whoever serves a drive moves these to the heap, for each read of a small object and each write.
+#[test]
+fn what_a_small_request_waits_in_is_short() {
+    with_drive(&formatted_disk(1), 2, |drive, _| async move {
+        let read = drive.handle_later(Request::Digest { key: key("a"), payload: true });
+        let accept = request(&key("a"), Slot::first(0), None, Kind::Data, 1);
+        let Begun::Until(pending) = drive.begin(accept) else { panic!("it has to be durable") };
+        let bytes = [size_of_val(&read), size_of_val(&drive.finish(pending))];
+        assert!(bytes[0] <= 1400 && bytes[1] <= 800, "{bytes:?} bytes");
     });
 }
