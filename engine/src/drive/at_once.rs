@@ -7,14 +7,17 @@
 
 use std::rc::Rc;
 
+use super::protocol::{co_staged, newest};
 use super::{Drive, State};
 use crate::error::Result;
+use crate::index::Place;
 use crate::index::memory::Needs;
 use crate::journal::Reservation;
 use crate::record::Record;
-use crate::request::{Reply, Request};
+use crate::request::{Reply, Request, SmallShard};
 use crate::seam::{Runtime, Storage};
 use crate::turns::AT_ONCE;
+use crate::units::Key;
 
 /// How far a request came within the call.
 #[derive(Debug)]
@@ -48,13 +51,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return Begun::Later(request);
         }
         let pending = match request {
-            Request::Digest { key, payload: false } => {
-                if !self.recall_at_once(&Needs::digest(&key)) {
-                    return Begun::Later(Request::Digest { key, payload: false });
-                }
-                let (digest, wait_for) = self.state.borrow().digest(&key);
-                Pending::new(Reply::Digest(digest), wait_for)
-            }
+            Request::Digest { ref key, payload } => match self.digest_at_once(key, payload) {
+                Some(pending) => pending,
+                None => return Begun::Later(request),
+            },
             Request::Accept { .. } | Request::StageSmall { .. } | Request::Certify { .. } => {
                 match self.reserve_at_once(&request) {
                     Some(room) => self.do_in(room, request),
@@ -67,6 +67,21 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             true => Begun::Answered(pending.reply),
             false => Begun::Until(pending),
         }
+    }
+
+    /// Unless something has to be read for it.
+    fn digest_at_once(&self, key: &Key, with_copy: bool) -> Option<Pending> {
+        self.recall_at_once(&Needs::digest(key)).then_some(())?;
+        let (mut digest, mut wait_for) = self.state.borrow().digest(key);
+        if with_copy && let Some(payload) = newest(&digest).and_then(co_staged) {
+            self.recall_at_once(&Needs::payload(&payload)).then_some(())?;
+            if let Some(held) = self.state.borrow().index.held(payload) {
+                let Place::Journal { checksum, bytes } = &held.place else { return None };
+                digest.copy = Some(SmallShard { checksum: *checksum, bytes: bytes.clone() });
+                wait_for = wait_for.max(held.mutation);
+            }
+        }
+        Some(Pending::new(Reply::Digest(digest), wait_for))
     }
 
     /// Waits until what was done is durable, and answers.

@@ -28,8 +28,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let (mut digest, wait_for) = self.state.borrow().digest(key);
         self.durable(wait_for).await?;
         if payload {
-            let last = digest.slots.last().and_then(|slot| slot.accepted.as_ref());
-            digest.copy = self.copy_of(last.map(|(_, record)| record)).await;
+            digest.copy = self.copy_of(newest(&digest)).await;
         }
         Ok(Reply::Digest(digest))
     }
@@ -253,8 +252,13 @@ impl Refused {
 }
 
 /// The payload of `record` that travels with it.
-fn co_staged(record: &Record) -> Option<PayloadId> {
+pub(super) fn co_staged(record: &Record) -> Option<PayloadId> {
     record.payloads().next().filter(Layout::is_co_staged).map(|layout| layout.payload)
+}
+
+/// The record whose copy goes with the digest.
+pub(super) fn newest(digest: &Digest) -> Option<&Record> {
+    digest.slots.last()?.accepted.as_ref().map(|(_, record)| record)
 }
 
 impl State {

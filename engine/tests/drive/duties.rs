@@ -43,6 +43,25 @@ fn an_unacknowledged_certificate_is_durable_soon() {
 }
 
 #[test]
+fn a_copy_in_memory_is_told_within_the_call_once_it_is_durable() {
+    with_drive(&formatted_disk(13), 1, |drive, _| async move {
+        let ask = || Request::Digest { key: key("k"), payload: true };
+        let copy = |reply| match reply {
+            Reply::Digest(digest) => digest.copy.expect("it came along").bytes,
+            other => panic!("{other:?}"),
+        };
+        drive.begin(request(&key("k"), Slot::first(0), None, Kind::Data, 1));
+        let Begun::Until(pending) = drive.begin(ask()) else { panic!("it is not durable") };
+        let first = copy(drive.finish(pending).await);
+        let Begun::Answered(reply) = drive.begin(ask()) else { panic!("nothing is to wait for") };
+        assert_eq!(copy(reply), first);
+        drive.checkpoint().await.expect("there is room");
+        assert!(matches!(drive.begin(ask()), Begun::Later(_)));
+        assert_eq!(copy(drive.handle(ask()).await), first);
+    });
+}
+
+#[test]
 fn orphans_say_whether_they_are_of_a_former_life() {
     let disk = formatted_disk(12);
     let former = |drive: Rc<SimDrive>| async move {
