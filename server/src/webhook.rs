@@ -39,6 +39,7 @@ pub struct Part {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Sent {
     pub documents: u64,
+    pub delivered: u64,
     /// Attempts that did not succeed, by document, and documents that found no room.
     pub failures: u64,
     /// Those that are not delivered yet.
@@ -52,6 +53,7 @@ pub struct Sent {
 impl Sent {
     pub fn add(&mut self, other: &Self) {
         self.documents += other.documents;
+        self.delivered += other.delivered;
         self.failures += other.failures;
         self.waiting += other.waiting;
         self.skipped += other.skipped;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::Moment;
 use basalt_net::wire::message::{Awaited, Told};
-use serde_json::Value;
+use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Event, Filter, Kind, Kinds};
@@ -30,24 +30,51 @@ impl Interest {
         Awaited { kinds: self.kinds.0, bucket: self.bucket.as_deref().map(fingerprint) }
     }
 
-    /// What it wants of what nodes have told, in the order of their clocks.
-    pub fn lines(&self, told: &[Told]) -> String {
+    /// What it wants of what nodes have told, each line with its bucket, in the order of their clocks.
+    pub fn lines<'a>(&self, told: &'a [Told]) -> Vec<(&'a str, &'a str)> {
         let lines = told.iter().flat_map(|told| told.lines.split_inclusive('\n'));
-        let mut lines: Vec<_> =
-            lines.filter_map(|line| Some((self.time_of(line)?, line))).collect();
-        lines.sort_by(|one, other| one.0.cmp(&other.0));
-        lines.into_iter().map(|(_, line)| line).collect()
+        let mut lines: Vec<_> = lines.filter_map(|line| Some((self.wanted(line)?, line))).collect();
+        lines.sort_by_key(|(record, _)| record.time);
+        lines.into_iter().map(|(record, line)| (record.s3.bucket.name, line)).collect()
     }
 
-    /// `None` where it is not wanted.
-    fn time_of(&self, line: &str) -> Option<String> {
-        let line: Value = serde_json::from_str(line).ok()?;
-        let text = |path| line["Records"][0].pointer(path)?.as_str();
-        let bucket = text("/s3/bucket/name")?;
-        let is_wanted = self.bucket.as_ref().is_none_or(|wanted| wanted == bucket)
-            && self.filter.passes(text("/s3/object/key")?);
-        text("/eventTime").filter(|_| is_wanted).map(str::to_owned)
+    fn wanted<'a>(&self, line: &'a str) -> Option<Record<'a>> {
+        let Line { records: [record] } = serde_json::from_str(line).ok()?;
+        let About { bucket, object } = &record.s3;
+        let is_of_bucket = self.bucket.as_ref().is_none_or(|wanted| wanted == bucket.name);
+        (is_of_bucket && self.filter.passes(&object.key)).then_some(record)
     }
+}
+
+/// As much of a line as decides who gets it.
+#[derive(Deserialize)]
+struct Line<'a> {
+    #[serde(rename = "Records", borrow)]
+    records: [Record<'a>; 1],
+}
+
+#[derive(Deserialize)]
+struct Record<'a> {
+    #[serde(rename = "eventTime")]
+    time: &'a str,
+    s3: About<'a>,
+}
+
+#[derive(Deserialize)]
+struct About<'a> {
+    #[serde(borrow)]
+    bucket: Bucket<'a>,
+    object: Object,
+}
+
+#[derive(Deserialize)]
+struct Bucket<'a> {
+    name: &'a str,
+}
+
+#[derive(Deserialize)]
+struct Object {
+    key: String,
 }
 
 fn fingerprint(bucket: &str) -> u64 {
@@ -144,6 +171,6 @@ mod tests {
         let interest =
             Interest { kinds: Kinds(!0), bucket: Some("one".into()), filter: Filter::default() };
         let told = lines.clone().map(|lines| Told { until: 1, lines });
-        assert_eq!(interest.lines(&told), format!("{}{}", lines[1], lines[0]));
+        assert_eq!(interest.lines(&told), [("one", &*lines[1]), ("one", &*lines[0])]);
     }
 }

@@ -64,11 +64,10 @@ pub async fn expire_forever<M: Mailbox, R: Runtime>(
             rest_for(runtime, left, || setting() != pace).await;
         }
         for (name, mut pass) in std::mem::take(&mut passes) {
-            let Some(step) = noted(&store, &name.0, pass.step().await) else { continue };
-            let Step { expired, looked, is_last } = step;
-            for (deletion, deleted) in expired {
-                announce(&name.0, &deletion, deleted).await;
-            }
+            let of_bucket =
+                async |deletion: &_, deleted| announce(&name.0, deletion, deleted).await;
+            let step = pass.step(&of_bucket).await;
+            let Some(Step { looked, is_last }) = noted(&store, &name.0, step) else { continue };
             if !is_last {
                 passes.insert(name, pass);
             }

@@ -265,6 +265,14 @@ pub struct Deleted {
     pub version: Option<VersionName>,
     /// The version is a delete marker.
     pub marker: bool,
+    /// There was nothing to delete.
+    pub was_absent: bool,
+}
+
+impl Deleted {
+    pub fn absent(version: Option<VersionName>) -> Self {
+        Self { version, marker: false, was_absent: true }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,7 +7,8 @@ use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
-use super::api::{Condition, Deleted, Deletion, ListVersions, ListedVersion};
+use super::api::{Condition, Deletion, ListVersions, ListedVersion};
+use super::delete::Removed;
 use super::error::{Error, Result};
 use super::store::Store;
 
@@ -15,9 +16,6 @@ use super::store::Store;
 const PAGE: u32 = 1000;
 /// Times that a bucket is cleared into which others go on writing.
 const ATTEMPTS: u32 = 3;
-
-/// Is told of each version that is removed.
-type Removed<'a> = &'a dyn Fn(&Deletion, Deleted);
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Removes a bucket with all that it has.
@@ -68,13 +66,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             };
             let deletions: Vec<Deletion> =
                 listing.entries.into_iter().map_while(deletion).collect();
-            let outcomes = self.delete_many(&bucket, &deletions).await?;
-            for (deletion, outcome) in deletions.iter().zip(&outcomes) {
-                if let Ok(deleted) = outcome {
-                    removed(deletion, *deleted);
-                }
-            }
-            for deleted in outcomes {
+            for deleted in self.delete_many(&bucket, &deletions, removed).await? {
                 match deleted {
                     Ok(_) | Err(Error::NoSuchKey) => {}
                     Err(error) => return Err(error),

@@ -27,6 +27,9 @@ const DELETES_IN_FLIGHT: usize = 64;
 /// Times that a removal begins anew because another write came in between.
 const ATTEMPTS: u32 = 64;
 
+/// Is told of each deletion as soon as it is done.
+pub(super) type Removed<'a> = &'a dyn Fn(&Deletion, Deleted);
+
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Succeeds as well where there is nothing to delete.
     pub async fn delete(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
@@ -39,6 +42,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         bucket: &str,
         deletions: &[Deletion],
+        removed: Removed<'_>,
     ) -> Result<Vec<Result<Deleted>>> {
         let bucket = self.bucket(bucket).await?;
         // Versions of one key are deleted one after the other: they would only collide.
@@ -53,7 +57,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let deletes = keys.iter().map(|places| async move {
                 let mut done = Vec::with_capacity(places.len());
                 for &place in places {
-                    done.push((place, self.delete_in(bucket, &deletions[place], None).await));
+                    let outcome = self.delete_in(bucket, &deletions[place], None).await;
+                    done.push((place, outcome.inspect(|one| removed(&deletions[place], *one))));
                 }
                 done
             });
@@ -104,7 +109,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                 Err(Error::NoSuchKey)
             }
             Some(VersionName::Id { .. } | VersionName::Foreign(_)) => {
-                Ok(Deleted { version: deletion.version, marker: false })
+                Ok(Deleted::absent(deletion.version))
             }
             _ if !keeps => self.delete_only_version(key, &before, condition, versioning).await,
             _ => self.mark_deleted(key, &before, condition, versioning).await,
@@ -120,7 +125,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         versioning: Versioning,
     ) -> Result<Deleted> {
         let Some(live) = before.live() else {
-            return missing(&condition).map(|()| Deleted::default());
+            return missing(&condition).map(|()| Deleted::absent(None));
         };
         condition.check(Some(live))?;
         let write = Write::tombstone(key, self.tombstone(), condition, before);
@@ -142,7 +147,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         let written = self.write_key_at(self.place.set, write).await?;
         let (slot, record) = written.expect("a delete marker is always written");
         let version = Some(Which::of(slot, &record).name(&record));
-        Ok(Deleted { version, marker: true })
+        Ok(Deleted { version, marker: true, was_absent: false })
     }
 
     /// Removes one version for good. Succeeds as well where it is not there.
@@ -159,7 +164,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         for _ in 0..ATTEMPTS {
             let Some(version) = self.version_named(self.place.set, key, &read, name, false).await?
             else {
-                return missing(condition).map(|()| Deleted { version: Some(name), marker: false });
+                return missing(condition).map(|()| Deleted::absent(Some(name)));
             };
             let is_of_read = version.archived.is_some()
                 || Version::of_head(&read).is_some_and(|head| head.which == version.which);
@@ -205,7 +210,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             if let Err(error) = buried {
                 tracing::debug!(set = self.place.set.0, ?key, %error, "a key without versions is left");
             }
-            return Ok(Deleted { version: Some(name), marker });
+            return Ok(Deleted { version: Some(name), marker, was_absent: false });
         }
         Err(Error::Busy)
     }

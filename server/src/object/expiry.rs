@@ -52,7 +52,6 @@ impl ExpiryCounts {
 /// What became of one page.
 #[derive(Default)]
 pub struct Step {
-    pub expired: Vec<(Deletion, Deleted)>,
     /// How long it took to find out what is due.
     pub looked: Duration,
     pub is_last: bool,
@@ -99,8 +98,8 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         }))
     }
 
-    /// After a failure the pass is not to be used any more.
-    pub async fn step(&mut self) -> Result<Step> {
+    /// Each removal is told to `announce` at once. After a failure the pass is not to be used any more.
+    pub async fn step(&mut self, announce: &impl AsyncFn(&Deletion, Deleted)) -> Result<Step> {
         let Some(prefix) = self.prefixes.front().cloned() else {
             let is_last = !self.rules.are_about_uploads() || self.abort_uploads().await?;
             if is_last {
@@ -113,7 +112,8 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         let began = self.store.runtime().now();
         let dues = self.judge(prefix).await?;
         let looked = self.store.runtime().now().since(began);
-        Ok(Step { expired: self.expire(&dues).await, looked, is_last: false })
+        self.expire(&dues, announce).await;
+        Ok(Step { looked, is_last: false })
     }
 
     async fn leave_bookmark(&mut self) {
@@ -148,20 +148,15 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         Ok(dues)
     }
 
-    async fn expire(&self, dues: &[Due]) -> Vec<(Deletion, Deleted)> {
+    async fn expire(&self, dues: &[Due], announce: &impl AsyncFn(&Deletion, Deleted)) {
         let keys: Vec<&[Due]> = dues.chunk_by(|one, next| one.key == next.key).collect();
-        let mut expired = Vec::new();
         for keys in keys.chunks(KEYS_IN_FLIGHT) {
-            let done = join_all(keys.iter().map(|dues| self.expire_of_key(dues))).await;
-            expired.extend(done.into_iter().flatten());
+            join_all(keys.iter().map(|dues| self.expire_of_key(dues, announce))).await;
         }
-        self.store.count_expiry(|counts| counts.expired += expired.len() as u64);
-        expired
     }
 
     /// In order, up to the first that stays.
-    async fn expire_of_key(&self, dues: &[Due]) -> Vec<(Deletion, Deleted)> {
-        let mut expired = Vec::new();
+    async fn expire_of_key(&self, dues: &[Due], announce: &impl AsyncFn(&Deletion, Deleted)) {
         for due in dues {
             let version = (due.standing != Standing::Current).then_some(due.name);
             let condition = Condition::Record(due.operation);
@@ -172,9 +167,9 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
                     .await
             };
             let Some(deleted) = self.noted(&due.key, expiring.await) else { break };
-            expired.push((deletion, deleted));
+            self.store.count_expiry(|counts| counts.expired += 1);
+            announce(&deletion, deleted).await;
         }
-        expired
     }
 
     /// Those of the next page. Answers whether it was the last.

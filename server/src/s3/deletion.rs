@@ -103,17 +103,15 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<Vec<Result<Deleted, Failure>>, Failure> {
         let valid: Vec<Deletion> =
             entries.iter().filter_map(|entry| entry.deletion.clone().ok()).collect();
-        let mut done = self.store().delete_many(request.bucket(), &valid).await?.into_iter();
+        let removed = |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
+        let mut done =
+            self.store().delete_many(request.bucket(), &valid, &removed).await?.into_iter();
         let outcome = |entry: &Entry| {
             let deletion = entry.deletion.clone()?;
             match done.next().expect("one for each valid entry") {
                 // Nothing to delete is a success, whatever it was to match.
-                Err(Error::NoSuchKey) => Ok(Deleted { version: deletion.version, marker: false }),
-                Err(error) => Err(error.into()),
-                Ok(deleted) => {
-                    self.announce_deletion(request, &deletion, deleted);
-                    Ok(deleted)
-                }
+                Err(Error::NoSuchKey) => Ok(Deleted::absent(deletion.version)),
+                outcome => Ok(outcome?),
             }
         };
         Ok(entries.iter().map(outcome).collect())

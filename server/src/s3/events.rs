@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use http::HeaderMap;
 
@@ -24,6 +24,7 @@ use super::request::Request;
 use crate::events::{Cause, Event, Kind, Listeners, Version};
 use crate::object::{Deleted, Deletion, VersionName, Written};
 use crate::webhook::Webhooks;
+use configuration::Remembered;
 pub(super) use listening::Signed;
 use rules::Rules;
 
@@ -34,16 +35,18 @@ const AGENT_OF_EXPIRY: &str = "Internal: [ILM-Expiry]";
 pub(super) struct Events<R: Runtime> {
     pub(super) targets: Webhooks<R>,
     pub(super) listeners: Rc<Listeners>,
-    /// By bucket, with the moment at which their read began.
-    rules: RefCell<BTreeMap<String, (Moment, Rc<Rules>)>>,
+    /// By bucket.
+    rules: RefCell<BTreeMap<String, Remembered>>,
     sequencer: Cell<u64>,
+    /// Each listener that this core answers has a clone.
+    listening: Rc<()>,
     node: String,
 }
 
 impl<R: Runtime> Events<R> {
     pub(super) fn new(targets: Webhooks<R>, node: String) -> Self {
-        let (listeners, rules, sequencer) = Default::default();
-        Self { targets, listeners, rules, sequencer, node }
+        let (listeners, rules, sequencer, listening) = Default::default();
+        Self { targets, listeners, rules, sequencer, listening, node }
     }
 }
 
@@ -118,6 +121,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         deletion: &Deletion,
         deleted: Deleted,
     ) {
+        if deleted.was_absent {
+            return;
+        }
         let what = (Kind::of_deletion(deletion, deleted), request.bucket(), &deletion.key[..]);
         let version = || Version::named(deleted.version);
         self.announce_of((&request.occasion, &request.headers), what, version);

@@ -117,7 +117,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 deleted
             }
             // Nothing to delete is a success, whatever it was to match.
-            Err(Error::NoSuchKey) => Deleted { version, marker: false },
+            Err(Error::NoSuchKey) => Deleted::absent(version),
             Err(error) => return Err(error.into()),
         };
         let mut answer = answer::empty(StatusCode::NO_CONTENT);

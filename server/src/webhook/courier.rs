@@ -25,6 +25,8 @@ const PACK_DOCUMENTS_MAX: usize = 1000;
 const AT_ONCE: usize = 8;
 /// No pause between two attempts is longer.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Of a file, with pauses of a minute together.
+const READS_MAX: u32 = 6;
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Courier<R: Runtime> {
@@ -191,8 +193,7 @@ impl<R: Runtime> Way<R> {
                     self.unsettled.set(self.unsettled.get() - count);
                 }
                 Pack::Kept(kept) => {
-                    let read = kept.clone();
-                    let Some(documents) = self.aside(move || read.read()).await else {
+                    let Some(documents) = self.read(&kept).await else {
                         let lost = kept.documents as u64;
                         self.count(|sent| {
                             sent.waiting -= lost;
@@ -208,6 +209,24 @@ impl<R: Runtime> Way<R> {
                 }
             }
         }
+    }
+
+    /// A lack of descriptors or of memory passes. A file that stays unreadable is left for the next start.
+    async fn read(&self, kept: &Kept) -> Option<Vec<Bytes>> {
+        for attempt in 0..READS_MAX {
+            if attempt > 0 {
+                self.runtime.sleep(Duration::from_secs(1 << attempt)).await;
+            }
+            let kept = kept.clone();
+            let read = move || match kept.read() {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                read => read.map(Some),
+            };
+            if let Some(documents) = self.aside(read).await {
+                return documents;
+            }
+        }
+        None
     }
 
     /// Whether all are delivered, or given up as the operator wants it.
@@ -229,6 +248,7 @@ impl<R: Runtime> Way<R> {
             let trouble = match answered {
                 Ok(answer) if answer.status.is_success() => {
                     self.endpoint.ends("documents are delivered again");
+                    self.count(|sent| sent.delivered += count);
                     break true;
                 }
                 Ok(answer) => format!("it answers {}", answer.status),

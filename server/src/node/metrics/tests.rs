@@ -97,7 +97,8 @@ fn requests_are_told_by_operation_and_bucket() {
     let bucket =
         BucketCounts { sent_bytes: 8, apis: [("GetObject", api)].into(), ..Default::default() };
     counts.buckets.insert("bucket".to_owned(), bucket);
-    let sent = Sent { documents: 12, failures: 5, waiting: 1, skipped: 2, sending: 0 };
+    let sent =
+        Sent { documents: 12, delivered: 9, failures: 5, waiting: 1, skipped: 2, sending: 0 };
     counts.events.insert("notify_webhook".to_owned(), sent);
     counts.reports.insert("logger_webhook".to_owned(), sent);
     counts.endpoints.insert("logger_webhook".to_owned(), "http://logs".to_owned());

@@ -23,7 +23,7 @@ const OF_TARGET: [(Figure<Sent>, &str); 4] = [
     waiting("queue_length"),
 ];
 const OF_ALL_TARGETS: [(Figure<Sent>, &str); 4] = [
-    (("events_sent_total", "Events for all targets.", |all| all.documents), "counter"),
+    (("events_sent_total", "Events that targets took.", |all| all.delivered), "counter"),
     (("events_errors_total", FAILURES, |all| all.failures), "counter"),
     (("events_skipped_total", "Those lost to a full queue.", |all| all.skipped), "counter"),
     (("current_send_in_progress", SENDING, |all| all.sending), "gauge"),

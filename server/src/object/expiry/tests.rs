@@ -88,7 +88,7 @@ impl Tested {
 
     async fn pass(&self, day: i64, page: u32) {
         let mut pass = self.begin(day, page).await;
-        while !Box::pin(pass.step()).await.unwrap().is_last {}
+        while !Box::pin(pass.step(&async |_, _| ())).await.unwrap().is_last {}
         assert_eq!(self.0.expiry_counts().failures, 0);
     }
 
@@ -97,7 +97,11 @@ impl Tested {
         let mut pass = self.begin(2, PAGE).await;
         let dues = Box::pin(pass.judge(Bytes::new())).await.unwrap();
         assert!(!dues.is_empty());
-        async move { pass.expire(&dues).await.len() }
+        async move {
+            let count = std::cell::Cell::new(0);
+            pass.expire(&dues, &async |_, _| count.update(|count| count + 1)).await;
+            count.get()
+        }
     }
 }
 
@@ -215,7 +219,7 @@ fn a_marker_stays_while_it_hides_a_version() {
         let mut pass = tested.begin(2, PAGE).await;
         let dues = pass.judge(Bytes::new()).await.unwrap();
         assert_eq!(dues[1].name, marker);
-        pass.expire(&dues[1..]).await;
+        pass.expire(&dues[1..], &async |_, _| ()).await;
         assert_eq!(tested.names().await, [marker, name]);
     });
 }
@@ -255,7 +259,7 @@ fn a_long_pass_is_taken_up_where_it_was_left() {
             let mut left = tested.begin(0, 1).await;
             tested.0.runtime().sleep(BOOKMARK_INTERVAL).await;
             for _ in 0..3 {
-                left.step().await.unwrap();
+                left.step(&async |_, _| ()).await.unwrap();
             }
             tested.pass(2, 1).await;
             assert_eq!(tested.keys().await, ["a", "b1"]);

@@ -337,6 +337,23 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(Authorized { asker: Rc::new(asker), payload, seen })
     }
 
+    /// Whether an action is allowed on a bucket that the request does not name.
+    pub(in crate::s3) async fn allows_in(
+        &self,
+        asker: &mut Asker,
+        action: Action,
+        bucket: &str,
+    ) -> Result<bool, Failure> {
+        if asker.is_root() {
+            return Ok(true);
+        }
+        match self.add_policy(asker, bucket).await {
+            Err(failure) if failure.code == Code::AccessDenied => Ok(false),
+            Err(failure) if failure.code != Code::NoSuchBucket => Err(failure),
+            _ => Ok(asker.judge(&Need::of_bucket(action, bucket), None).is_ok()),
+        }
+    }
+
     /// Fails unless one need is allowed; gives out the tags that the decision went by.
     pub(in crate::s3) async fn check(
         &self,

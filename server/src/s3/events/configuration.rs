@@ -5,9 +5,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Moment, Runtime};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
+use futures_channel::oneshot;
+use futures_util::future::{FutureExt, Shared};
 use http::StatusCode;
 use http_body::Body;
 
@@ -17,7 +19,7 @@ use crate::s3::Server;
 use crate::s3::answer::{self, Answer};
 use crate::s3::auth::Authorized;
 use crate::s3::body::document;
-use crate::s3::error::{Code, Failure};
+use crate::s3::error::Failure;
 use crate::s3::request::Request;
 use crate::s3::watch::Watch;
 
@@ -25,6 +27,18 @@ use crate::s3::watch::Watch;
 const SETTING: &str = "notification";
 const FRESH: Duration = Duration::from_millis(500);
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
+/// For so long after a read has failed nobody waits for the next, who has rules to go by.
+const FAILING: Duration = Duration::from_secs(10);
+
+/// What a core knows of the rules of one bucket.
+#[derive(Clone)]
+pub(super) struct Remembered {
+    /// When the last read began. All who come while that is fresh share its answer.
+    asked: Moment,
+    answer: Shared<oneshot::Receiver<object::Result<Rc<Rules>>>>,
+    last: Option<Rc<Rules>>,
+    failed: Option<Moment>,
+}
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(in crate::s3) async fn get_notification(
@@ -75,25 +89,53 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 
     /// While drives do not tell them, those that were read last hold.
     pub(super) async fn recent_rules(&self, bucket: &str) -> Result<Rc<Rules>, Failure> {
-        let (remembered, now) = (&self.inner.events.rules, self.inner.runtime.now());
-        let last = remembered.borrow().get(bucket).cloned();
-        if let Some((read, rules)) = &last
-            && now.since(*read) < FRESH
-        {
-            return Ok(Rc::clone(rules));
-        }
-        let rules = match self.kept_rules(bucket).await.map_err(Failure::from) {
-            Ok(rules) => Rc::new(rules),
-            // The operation says so, in its own way.
-            Err(failure) if failure.code == Code::NoSuchBucket => return Ok(Rc::default()),
-            Err(failure) => return last.map(|(_, rules)| rules).ok_or(failure),
+        let now = self.inner.runtime.now();
+        let known = self.inner.events.rules.borrow().get(bucket).cloned();
+        let Remembered { answer, last, failed, .. } = match known {
+            Some(known) if now.since(known.asked) < FRESH => known,
+            known => self.ask_for_rules(bucket, known),
         };
-        let mut remembered = remembered.borrow_mut();
-        if remembered.len() >= BUCKETS_REMEMBERED_MAX {
-            remembered.clear();
+        match last {
+            Some(last) if failed.is_some_and(|failed| now.since(failed) < FAILING) => Ok(last),
+            last => {
+                let answer = answer.await.unwrap_or(Err(object::Error::Busy));
+                Ok(answer.or_else(|error| last.ok_or(error))?)
+            }
         }
-        remembered.insert(bucket.to_owned(), (now, Rc::clone(&rules)));
-        Ok(rules)
+    }
+
+    fn ask_for_rules(&self, bucket: &str, before: Option<Remembered>) -> Remembered {
+        let (sender, receiver) = oneshot::channel();
+        let (last, failed) = before.map(|before| (before.last, before.failed)).unwrap_or_default();
+        let known =
+            Remembered { asked: self.inner.runtime.now(), answer: receiver.shared(), last, failed };
+        let mut all = self.inner.events.rules.borrow_mut();
+        if all.len() >= BUCKETS_REMEMBERED_MAX {
+            all.clear();
+        }
+        all.insert(bucket.to_owned(), known.clone());
+        let (server, bucket) = (self.clone(), bucket.to_owned());
+        self.inner.runtime.spawn(async move {
+            let answer = match server.kept_rules(&bucket).await {
+                // The operation says so, in its own way.
+                Err(object::Error::NoSuchBucket) => Ok(Rc::default()),
+                answer => answer.map(Rc::new),
+            };
+            if let Some(known) = server.inner.events.rules.borrow_mut().get_mut(&bucket) {
+                known.failed = answer.is_err().then(|| server.inner.runtime.now());
+                known.last = answer.clone().ok().or(known.last.take());
+            }
+            // All who asked may have gone.
+            let _ = sender.send(answer);
+        });
+        known
+    }
+
+    /// After the deletion of a bucket: so that the next one of its name does not go by its rules.
+    pub(in crate::s3) async fn outlast_rules(&self, request: &Request) {
+        if request.occasion.rules.as_ref().is_some_and(|rules| !rules.is_empty()) {
+            self.inner.runtime.sleep(FRESH).await;
+        }
     }
 
     async fn kept_rules(&self, bucket: &str) -> object::Result<Rules> {

@@ -1,12 +1,15 @@
 //! `GET ?events=…`: an answer that goes on, with the events of all nodes, a line each.
 //!
-//! Invariant: nothing is sent unless the request, decided anew after the events were gathered, is still allowed.
+//! Invariant: nothing is sent unless the request, decided anew after the events were gathered, is still allowed; and
+//! nothing of a bucket to which its sender may not listen.
 
+use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
-use basalt_net::wire::message::Topic;
+use basalt_net::wire::message::{Told, Topic};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -14,16 +17,19 @@ use http::{HeaderMap, HeaderName, Response};
 
 use super::rules::with_kind;
 use crate::events::{Filter, Interest, Kinds};
+use crate::policy::Action;
 use crate::s3::Server;
 use crate::s3::answer::{self, Answer, AnswerBody};
 use crate::s3::auth::{Arrival, Authorized, Head, Need, parse_decimal};
-use crate::s3::error::Failure;
+use crate::s3::error::{Code, Failure};
 use crate::s3::request::Request;
 
 /// Between two looks at the nodes.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// No connection is silent for longer, whatever `ping` says.
 const PING_SECONDS_MAX: u64 = 10;
+/// Of one core: each of them asks all cores of all nodes.
+pub(super) const LISTENERS_MAX: usize = 64;
 
 /// What it takes, beside its target, to verify a listener's request again.
 pub(in crate::s3) struct Signed {
@@ -52,6 +58,7 @@ struct Listener<M: Mailbox, R: Runtime> {
     ping: (Duration, &'static str),
     /// Until when each node has told.
     seen: Vec<u64>,
+    _counted: Rc<()>,
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
@@ -65,8 +72,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             self.store().bucket(bucket).await?;
         }
         self.store().require_all_upgraded("listening for events")?;
-        let (server, seen) = (self.clone(), Vec::new());
-        let mut listener = Listener { server, request, signed, needs, interest, ping, seen };
+        if Rc::strong_count(&self.inner.events.listening) > LISTENERS_MAX {
+            let text = "Too many clients listen for events; use fewer, or a webhook.";
+            return Err(Failure::new(Code::SlowDown, text));
+        }
+        let (server, seen, _counted) =
+            (self.clone(), Vec::new(), Rc::clone(&self.inner.events.listening));
+        let mut listener =
+            Listener { server, request, signed, needs, interest, ping, seen, _counted };
         // From here on cores keep events, before the client learns that it listens.
         (_, listener.seen) = listener.look().await;
         let news = stream::unfold(listener, |mut listener| async move {
@@ -88,14 +101,18 @@ impl<M: Mailbox, R: Runtime> Listener<M, R> {
         let (due, ping) = (runtime.now().plus(self.ping.0), Bytes::from(self.ping.1));
         loop {
             runtime.sleep(INTERVAL).await;
-            let (lines, seen) = self.look().await;
+            let (told, seen) = self.look().await;
+            let lines = self.interest.lines(&told);
             if lines.is_empty() && runtime.now() < due {
                 self.seen = seen;
                 continue;
             }
-            return match self.decide_anew().await {
-                Ok(_) => {
+            return match self.allowed(&lines).await {
+                Ok(lines) => {
                     self.seen = seen;
+                    if lines.is_empty() && runtime.now() < due {
+                        continue;
+                    }
                     Some(if lines.is_empty() { ping } else { lines.into() })
                 }
                 // Nothing is decided: the same events are asked for again.
@@ -105,14 +122,15 @@ impl<M: Mailbox, R: Runtime> Listener<M, R> {
         }
     }
 
-    async fn look(&self) -> (String, Vec<u64>) {
+    async fn look(&self) -> (Vec<Told>, Vec<u64>) {
         let topic = Topic::Events(self.interest.awaited());
         let told = (self.server.inner.look)(topic, self.seen.clone()).await;
-        (self.interest.lines(&told), told.iter().map(|told| told.until).collect())
+        let seen = told.iter().map(|told| told.until).collect();
+        (told, seen)
     }
 
-    /// By the keys and policies of now. Only the age of the signature is that of its arrival.
-    async fn decide_anew(&self) -> Result<Authorized, Failure> {
+    /// The lines that it may hear, by the keys and policies of now. Only the age of the signature is that of its arrival.
+    async fn allowed(&self, lines: &[(&str, &str)]) -> Result<String, Failure> {
         let Self { server, request, signed, .. } = self;
         let mut head = Head {
             method: "GET",
@@ -125,8 +143,22 @@ impl<M: Mailbox, R: Runtime> Listener<M, R> {
         head.claimant = claimant.as_ref();
         let authenticated = server.inner.gate.authenticate(&head, signed.arrival.now_ms)?;
         let arrival = Arrival { now_ms: server.inner.runtime.wall().0, ..signed.arrival };
-        let admitted = server.admit(authenticated, request, arrival).await?;
-        server.authorize(admitted, &self.needs).await
+        let mut admitted = server.admit(authenticated, request, arrival).await?;
+        let mut open = BTreeSet::new();
+        for bucket in BTreeSet::from_iter(lines.iter().map(|(bucket, _)| *bucket)) {
+            if server
+                .allows_in(&mut admitted.asker, Action::ListenBucketNotification, bucket)
+                .await?
+            {
+                open.insert(bucket);
+            }
+        }
+        server.authorize(admitted, &self.needs).await?;
+        Ok(lines
+            .iter()
+            .filter(|(bucket, _)| open.contains(bucket))
+            .map(|(_, line)| *line)
+            .collect())
     }
 }
 

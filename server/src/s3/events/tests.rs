@@ -2,7 +2,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Spawn;
+use basalt_engine::seam::{Clock, Spawn};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
@@ -99,6 +99,8 @@ fn every_way_to_an_object_has_its_event() {
     assert_eq!(world.ask("PUT", "/bucket/a", &[("if-none-match", "*")], b"").status, 412);
     assert_eq!(world.ask("GET", "/bucket/a", &[("if-none-match", "*")], b"").status, 304);
     assert_eq!(world.ask_as(ALICE, "DELETE", "/bucket/a", &[], b"").status, 403);
+    done(&world, "DELETE", "/bucket/absent", "");
+    done(&world, "DELETE", "/bucket/a?versionId=6b264fba-8824-492c-a6e9-0123456789ab", "");
     assert_eq!(short(&arrived()), "");
 
     let force = [("x-minio-force-delete", "true")];
@@ -106,13 +108,17 @@ fn every_way_to_an_object_has_its_event() {
     let keys = b"<Delete><Object><Key>c</Key></Object><Object><Key>d</Key></Object></Delete>";
     world.ask("POST", "/bucket?delete", &[("x-amz-checksum-crc32", &crc32(keys))], keys);
     world.ask("DELETE", "/bucket/f", &force, b"");
-    assert_eq!(short(&arrived()), "Delete a, Delete c, Delete d, Delete f%2Fb");
+    let deleted = short(&arrived()).replace("Delete d, Delete c", "Delete c, Delete d");
+    assert_eq!(deleted, "Delete a, Delete c, Delete d, Delete f%2Fb");
 
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     done(&world, "PUT", "/bucket?versioning", enabled);
     let marker = done(&world, "DELETE", "/bucket/e", "").header("x-amz-version-id").to_owned();
     done(&world, "DELETE", &format!("/bucket/e?versionId={marker}"), "");
     world.ask("DELETE", "/bucket", &force, b"");
+    // Its successor has no rules.
+    done(&world, "PUT", "/bucket", "");
+    done(&world, "PUT", "/bucket/new", "");
     let last = arrived();
     assert_eq!(short(&last), "DeleteMarkerCreated e, Delete e, Delete e, BucketRemoved");
     assert_eq!(last[0]["Records"][0]["s3"]["object"]["versionId"], marker);
@@ -305,5 +311,56 @@ fn listening_ends_with_the_right_to_it() {
         done(&world, "PUT", "/bucket/after", "");
         let rest = read(&world, &pipe);
         assert!(!rest.contains("after") && rest.ends_with("0\r\n\r\n"), "{rest}");
+    }
+}
+
+#[test]
+fn a_listener_to_all_buckets_hears_nothing_of_those_that_are_denied() {
+    const USER: (&str, &str) = ("listener", "a long secret");
+    let (world, user) = (world(), json!({"secretKey": USER.1, "status": "enabled"}));
+    put_sealed(&world, ROOT, ("PUT", "add-user?accessKey=listener"), &user).is_done();
+    let attach = "set-user-or-group-policy?isGroup=false&policyName=readwrite&userOrGroup=listener";
+    ask(&world, ROOT, "PUT", attach).is_done();
+    let denial = json!({"Version": "2012-10-17", "Statement": [{
+        "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::secret",
+    }]});
+    done(&world, "PUT", "/secret", "");
+    done(&world, "PUT", "/secret?policy", &denial.to_string());
+    let mut request = TestRequest::new("GET", "/", "UNSIGNED-PAYLOAD").by(USER);
+    request.query = "events=s3%3AObjectCreated%3APut".to_owned();
+    let pipe = world.connect();
+    pipe.send(&request.sign().wire(b""));
+    assert!(read(&world, &pipe).starts_with("HTTP/1.1 200"));
+    done(&world, "PUT", "/secret/hidden", "");
+    done(&world, "PUT", "/bucket/open", "");
+    assert_eq!(heard(&world, &pipe), "Put open");
+}
+
+#[test]
+fn a_core_takes_so_many_listeners() {
+    const TARGET: &str = "/bucket?events=s3:ObjectCreated:*";
+    let world = world();
+    let listen = || world.begin("GET", TARGET, &[], b"");
+    let pipes = [(); super::listening::LISTENERS_MAX].map(|()| listen());
+    read(&world, &pipes[0]);
+    refused(&world.ask("GET", TARGET, &[], b""), 503, "SlowDown");
+    pipes[0].close();
+    read(&world, &pipes[1]);
+    assert!(read(&world, &listen()).starts_with("HTTP/1.1 200"));
+}
+
+#[test]
+fn the_last_rules_hold_without_a_wait_while_drives_tell_none() {
+    let world = world();
+    world.adjust(&TARGET);
+    set(&world, &rule(ARN, CREATED));
+    done(&world, "PUT", "/bucket/a", "");
+    world.delay_requests(Duration::from_secs(600));
+    for waits in [true, false] {
+        world.simulation.run_for(Duration::from_secs(1));
+        let (server, began) = (world.server().clone(), world.runtime.now());
+        let rules = async move { server.recent_rules("bucket").await };
+        assert!(!world.simulation.block_on(&world.runtime, rules).expect("the last").is_empty());
+        assert_eq!(world.runtime.now().since(began) > Duration::from_secs(1), waits);
     }
 }
