@@ -528,7 +528,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         mutation: Mutation,
         urgent: bool,
     ) -> u64 {
-        self.note_change(&mutation);
+        self.note_change(mutation.bytes());
         let number = self.journal.append(reservation, mutation, urgent);
         if self.journal.is_half_full() || self.state.borrow().index.wants_checkpoint() {
             self.try_checkpoint();

@@ -9,6 +9,9 @@ use smallvec::SmallVec;
 
 use crate::error::{Error, Result};
 
+/// A waker is not kept twice among the last so many: a task may begin to wait again and again.
+const COMPARED: usize = 64;
+
 #[derive(Default)]
 pub struct Progress(RefCell<State>);
 
@@ -61,7 +64,8 @@ impl Progress {
     /// Resolves when the number reaches `wanted`, or with the failure. A failure hides even what
     /// was reached before it: a fenced drive answers nothing.
     pub async fn wait(&self, wanted: u64) -> Result<()> {
-        poll_fn(|task| {
+        let mut kept_at = usize::MAX;
+        poll_fn(move |task| {
             let mut state = self.0.borrow_mut();
             if let Some(failure) = &state.failure {
                 return Poll::Ready(Err(failure.clone()));
@@ -70,9 +74,12 @@ impl Progress {
                 return Poll::Ready(Ok(()));
             }
             let (waiting, waker) = (state.waiting.entry(wanted).or_default(), task.waker());
-            if !waiting.iter().any(|other| other.will_wake(waker)) {
+            let is_kept = |at: &usize| waiting.get(*at).is_some_and(|other| other.will_wake(waker));
+            let mut places = [kept_at].into_iter().chain((0..waiting.len()).rev().take(COMPARED));
+            kept_at = places.find(is_kept).unwrap_or_else(|| {
                 waiting.push(waker.clone());
-            }
+                waiting.len() - 1
+            });
             Poll::Pending
         })
         .await

@@ -1,7 +1,7 @@
 //! The production mailbox: hand-off between the cores of a node, and to other nodes. One message per
 //! owner carries the requests for all of its drives. What drives answer at once goes back in one message
 //! as well; the others' answers follow as they are ready, so that a slow drive delays nobody else's. Requests
-//! to drives that this core owns never leave it.
+//! to drives that this core owns never leave it. A request that has to wait may be overtaken by one of a later message.
 //!
 //! Every queue is bounded: a request that finds its owner's queue full is answered as unavailable, an
 //! answer waits for room.

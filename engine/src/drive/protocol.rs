@@ -131,7 +131,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     ) {
         let mut mutation = Mutation::default();
         let number = self.journal.last() + 1;
-        {
+        let row_bytes = {
             let mut state = self.state.borrow_mut();
             let settled = settled && state.has_all(&key, certificate, listed);
             let updated =
@@ -139,10 +139,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             if !updated.changed {
                 return;
             }
+            let row_bytes = state.index.key(&key).map_or(0, KeyState::encoded_bytes);
             mutation.push(&Entry::Certified { key, certificate, settled });
             push_freed(&mut mutation, &updated.freed);
             state.release(updated.freed, number);
-        }
+            row_bytes
+        };
+        // The entry is short, but the whole row is written anew.
+        self.note_change(row_bytes);
         let appended = self.append(room, mutation, false);
         assert_eq!(appended, number, "nothing came between");
     }

@@ -4,7 +4,7 @@
 //! may come faster than that, so no reserve alone is enough. Instead the room for a merge of all runs is kept. A drive
 //! that is full begins that merge early, and changes keep step with it: each piece lets in as many as make the next merge
 //! due when this one ends. Afterwards the index is about as long as before: a settled tombstone is no longer than the
-//! record that it replaces. What the store writes for itself is little, and is never held back.
+//! record that it replaces. What the store writes for itself is little, and goes first.
 
 use std::rc::Rc;
 
@@ -13,12 +13,13 @@ use super::{Drive, RETRY, State};
 use crate::error::{Error, Result};
 use crate::format::Extent;
 use crate::index::memory::Needs;
-use crate::journal::Mutation;
 use crate::seam::{Runtime, Storage};
 use crate::segment::{Room, Stream};
 use crate::tree::run::GROWTH;
-use crate::units::BlockCount;
+use crate::units::{BlockCount, Keyspace};
 
+/// By so many steps of a merge keys of the system may be ahead: a piece.
+const STEPS_OF_SYSTEM: u64 = GROWTH;
 /// Segments by which the storage is grown, at least and at most.
 const GROWTH_SEGMENTS: (usize, usize) = (1, 16);
 /// Segments that a merge takes before it gives as many back: each run has a first one and a present one of which only
@@ -129,19 +130,27 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Whether a change has to wait for the next step of a merge.
     pub(super) fn holds_back(&self, change: &Needs<'_>) -> bool {
+        let steps = match change.keys {
+            // A map, or the closing of a bucket.
+            [] if change.payloads.is_empty() => return false,
+            [key] if key.space() == Keyspace::System => STEPS_OF_SYSTEM,
+            _ => 1,
+        };
         self.is_making_room()
-            && self.ahead_bytes.get() >= self.state.borrow().bytes_of_step()
-            && !change.is_of_system()
+            && self.ahead_bytes.get() >= steps * self.state.borrow().bytes_of_step()
     }
 
-    /// A mutation takes no more of the segments than of the journal, about.
-    pub(super) fn note_change(&self, mutation: &Mutation) {
-        let ahead = self.is_making_room().then(|| self.ahead_bytes.get() + mutation.bytes() as u64);
+    /// Of so many bytes in the segments.
+    pub(super) fn note_change(&self, bytes: usize) {
+        let ahead = self.is_making_room().then(|| self.ahead_bytes.get() + bytes as u64);
         self.ahead_bytes.set(ahead.unwrap_or(0));
     }
 
-    pub(super) fn note_merge_step(&self) {
-        self.ahead_bytes.update(|ahead| ahead.saturating_sub(self.state.borrow().bytes_of_step()));
+    pub(super) fn note_merge_step(&self, has_merged: bool) {
+        if has_merged {
+            self.ahead_bytes
+                .update(|ahead| ahead.saturating_sub(self.state.borrow().bytes_of_step()));
+        }
         self.merge_steps.advance(self.merge_steps.reached() + 1);
         self.journal.announce_room();
     }

@@ -70,7 +70,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let mut more = Ok(true);
             while more == Ok(true) && drive.check_sound().is_ok() {
                 more = drive.merge_a_piece().await;
-                drive.note_merge_step();
+                drive.note_merge_step(more == Ok(true));
                 drive.tidy_up();
             }
             drive.merge_steps.advance(drive.merge_steps.reached() + 1);

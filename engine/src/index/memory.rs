@@ -18,7 +18,7 @@ use crate::tree::memtable::Memtable;
 use crate::tree::page::BODY_BYTES;
 use crate::tree::piece::Shape;
 use crate::tree::{Lack, Row, Table};
-use crate::units::{BLOCK_BYTES, Key, Keyspace, PayloadId};
+use crate::units::{BLOCK_BYTES, Key, PayloadId};
 
 /// For recent keys, and as much for payloads: beyond that pages, which hold ten times as many, are the better use.
 const RECENT_BYTES_MAX: u64 = 128 << 20;
@@ -61,14 +61,6 @@ impl<'a> Needs<'a> {
     }
     pub fn payloads(payloads: &'a [PayloadId]) -> Self {
         Self { payloads, ..Self::default() }
-    }
-
-    /// Whether the step is about keys of the system, or about no key and no payload, as that of a map is.
-    pub fn is_of_system(&self) -> bool {
-        match self.keys {
-            [] => self.payloads.is_empty(),
-            keys => keys.iter().all(|key| key.space() == Keyspace::System),
-        }
     }
 }
 

@@ -19,6 +19,8 @@ use super::doorbell::{Inbox, Signal};
 
 /// Cores that can wait for room in one queue at a time without asking again by themselves.
 const STARVED_MAX: usize = 1024;
+/// Messages that are consumed in one go: senders cannot keep a core to themselves.
+const AT_ONCE: usize = 1024;
 
 /// The sending end: any thread, any number of clones.
 pub struct Outbox<T> {
@@ -118,8 +120,7 @@ impl<T: Send, F: FnMut(T)> Inbox for Attached<T, F> {
     fn drain(&self) -> bool {
         let queue = &self.inlet.queues[usize::from(self.inlet.core.0)];
         let mut consume = self.consume.borrow_mut();
-        // At most one queue full at a time, so that senders cannot keep the core to themselves.
-        for _ in 0..queue.messages.capacity() {
+        for _ in 0..AT_ONCE {
             let Some(message) = queue.messages.pop() else { break };
             consume(message);
         }
