@@ -87,7 +87,7 @@ impl Filter {
 }
 
 impl Rule {
-    pub fn takes_all_versions(&self) -> bool {
+    fn takes_all_versions(&self) -> bool {
         self.deleted_days.is_some()
             || matches!(self.expiration, Some(Expiration::AllVersionsDays(_)))
     }
@@ -105,6 +105,10 @@ impl Rule {
 }
 
 impl Rules {
+    pub fn take_all_versions(&self) -> bool {
+        self.0.iter().any(Rule::takes_all_versions)
+    }
+
     fn enabled(&self) -> impl Iterator<Item = &Rule> {
         self.0.iter().filter(|rule| rule.is_enabled)
     }

@@ -1,8 +1,8 @@
 //! What is due among versions as a listing tells them: key by key, the newest first. It takes the same memory however
 //! many a key has.
 //!
-//! Invariants: nothing is due of a key whose current version was not seen. The current one comes last, and goes for good
-//! only when it is the last: no older version becomes current by a rule.
+//! Invariants: nothing is due of a key whose current version was not seen, or is lost. The current one comes last, and
+//! goes for good only when it is the last: no older version becomes current by a rule.
 
 use basalt_engine::units::OperationId;
 use bytes::Bytes;
@@ -23,6 +23,8 @@ pub struct Seen {
     pub tags: Tags,
     pub is_current: bool,
     pub is_protected: bool,
+    /// Its bytes are gone: it stands in for no older one.
+    pub is_lost: bool,
 }
 
 /// A version that is to go, if it still has that record and that standing.
@@ -41,8 +43,8 @@ pub enum Standing {
     Current,
     /// It is the only one.
     Alone,
-    /// It is not current, and this newer one is there.
-    Behind(VersionName),
+    /// It is not current, and this newer one is there with this record: the nearest that stays.
+    Behind(VersionName, OperationId),
     /// It is not current, and this very record is.
     Under(OperationId),
 }
@@ -58,6 +60,8 @@ struct OpenKey {
     successor_ms: u64,
     /// How many stay beside the current one.
     kept: u32,
+    /// Of the next one.
+    behind: Standing,
 }
 
 /// Of a current version. Where rules differ, the later of these wins.
@@ -77,7 +81,15 @@ impl Succession {
         if seen.is_current {
             let ended = self.end().filter(|due| due.key != seen.key);
             let fate = rules.map(|rule| fate(rule, &seen, now_ms)).max().unwrap_or(Fate::Stays);
-            self.0 = Some(OpenKey { successor_ms: seen.modified_ms, current: seen, fate, kept: 0 });
+            let (successor_ms, behind) =
+                (seen.modified_ms, Standing::Behind(seen.name, seen.operation));
+            self.0 = (!seen.is_lost).then_some(OpenKey {
+                successor_ms,
+                behind,
+                current: seen,
+                fate,
+                kept: 0,
+            });
             return ended;
         }
         let Some(open) = self.0.as_mut().filter(|open| open.current.key == seen.key) else {
@@ -93,9 +105,12 @@ impl Succession {
         let standing = match open.fate {
             _ if seen.is_protected => None,
             Fate::TakesAll => Some(Standing::Under(open.current.operation)),
-            _ => is_due.then_some(Standing::Behind(open.current.name)),
+            _ => is_due.then_some(open.behind),
         };
-        open.kept = open.kept.saturating_add(standing.is_none().into());
+        if standing.is_none() && !seen.is_lost {
+            open.kept = open.kept.saturating_add(1);
+            open.behind = Standing::Behind(seen.name, seen.operation);
+        }
         standing.map(|standing| seen.due(standing))
     }
 

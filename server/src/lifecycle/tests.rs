@@ -18,7 +18,7 @@ fn noncurrent(days: u32, newer: u32) -> Rule {
     Rule { noncurrent: Some(Noncurrent { days, newer }), ..enabled() }
 }
 
-/// Versions of one key, each an object, a marker or a protected object, in capitals if current, with its age in days.
+/// Versions of one key, each an object, a marker, protected or lost, in capitals if current, with its age in days.
 /// Answers the first letter of the standing in which each is due.
 fn judged(rule: Rule, versions: &str) -> String {
     let (rules, mut succession, mut dues) = (Rules(vec![rule]), Succession::default(), Vec::new());
@@ -32,6 +32,7 @@ fn judged(rule: Rule, versions: &str) -> String {
             tags: Tags::new(),
             is_current: word.starts_with(char::is_uppercase),
             is_protected: word.starts_with(['p', 'P']),
+            is_lost: word.starts_with(['l', 'L']),
         };
         dues.extend(succession.see(&rules, seen, NOW_MS));
     }
@@ -72,6 +73,8 @@ fn what_is_due_of_a_key() {
         (noncurrent(3, 0), "O9 o1", "--"),
         (noncurrent(3, 0), "O9 p9 o9", "--B"),
         (noncurrent(0, 2), "O0 o0 o0 o0 o0", "---BB"),
+        (noncurrent(3, 0), "L9 o9", "--"),
+        (noncurrent(3, 1), "O9 l9 o9 o9", "---B"),
         (noncurrent(3, 1), "O9 o9 o9", "--B"),
         (noncurrent(3, 1), "O1 o2 o4 o5", "---B"),
         (Rule { expiration: Some(LoneMarker(true)), ..noncurrent(3, 0) }, "M4 o5", "AB"),

@@ -390,6 +390,7 @@ pub struct ListedObject {
     pub(super) kept: Bytes,
     pub(super) operation: OperationId,
     pub(super) protection: Protection,
+    pub(super) is_lost: bool,
 }
 
 /// A part of a multipart upload as CompleteMultipartUpload names it.

@@ -229,8 +229,9 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             (Standing::Alone, true) => {
                 self.newest_archived(set, key, version.generation, version.which).await?.is_none()
             }
-            (Standing::Behind(newer), false) => {
-                self.version_named(set, key, read, newer, false).await?.is_some()
+            (Standing::Behind(newer, operation), false) => {
+                let newer = self.version_named(set, key, read, newer, false).await?;
+                newer.is_some_and(|newer| newer.record.operation() == operation)
             }
             (Standing::Under(operation), false) => {
                 let current = self.current_version(set, key, read, false).await?;

@@ -76,7 +76,8 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
     /// `None` where the bucket has no rules.
     pub async fn begin(store: &Store<M, R>, bucket: &str) -> Result<Option<Self>> {
         let Some((edition, rules)) = store.rules(bucket).await? else { return Ok(None) };
-        let bookmark = store.bucket_setting(bucket, BOOKMARK).await?;
+        // Without it the pass is only longer.
+        let bookmark = store.bucket_setting(bucket, BOOKMARK).await.unwrap_or_default();
         let mut prefixes: VecDeque<Bytes> =
             rules.prefixes().into_iter().map(|prefix| prefix.to_owned().into()).collect();
         if let Some(key) = &bookmark {
@@ -199,7 +200,13 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
     /// The bucket as it is now, if these are still its rules.
     async fn ruled_bucket(&self) -> Result<Bucket> {
         let bucket = self.store.bucket(&self.bucket).await?;
-        if bucket.rules == Some(self.edition) { Ok(bucket) } else { Err(Error::PreconditionFailed) }
+        // Lock and such rules refuse each other, unless they are set at the same moment.
+        let clash = bucket.lock.is_some() && self.rules.take_all_versions();
+        if bucket.rules == Some(self.edition) && !clash {
+            Ok(bucket)
+        } else {
+            Err(Error::PreconditionFailed)
+        }
     }
 
     /// Counts a failure. That something has changed since it was judged is none.
@@ -226,6 +233,7 @@ fn seen(entry: ListedVersion, now_ms: u64) -> Option<Seen> {
         tags: object.attributes().1,
         is_current: is_latest,
         is_protected: check_removal(object.protection, false, now_ms).is_err(),
+        is_lost: object.is_lost,
         key: object.key,
     })
 }

@@ -147,6 +147,7 @@ pub(super) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
         kept: record.metadata(),
         operation: record.operation(),
         protection: record.annex().protection,
+        is_lost: record.kind() == Kind::Lost,
     }
 }
 
@@ -162,6 +163,7 @@ impl ListedObject {
             class,
             checksums,
             kept: Bytes::new(),
+            is_lost: false,
             operation: basalt_engine::units::OperationId(0),
             protection: Default::default(),
         }

@@ -11,7 +11,7 @@ use super::auth::Authorized;
 use super::error::{Code, Failure};
 use super::request::Request;
 use super::{Server, date, encoded};
-use crate::lifecycle::{Rule, Rules};
+use crate::lifecycle::Rules;
 use crate::object::{ObjectInfo, Tags, Written};
 
 const EXPIRATION: HeaderName = HeaderName::from_static("x-amz-expiration");
@@ -30,7 +30,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(super) async fn set_lifecycle(&self, bucket: &str, text: &[u8]) -> Result<(), Failure> {
         let has_lock = self.store().bucket(bucket).await?.lock.is_some();
         let mut rules = document::parse(text)?;
-        if has_lock && rules.0.iter().any(Rule::takes_all_versions) {
+        if has_lock && rules.take_all_versions() {
             let text = "ExpiredObjectAllVersions and DelMarkerExpiration cannot be used in a bucket with object lock.";
             return Err(Failure::new(Code::InvalidArgument, text));
         }

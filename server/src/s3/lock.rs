@@ -16,7 +16,7 @@ use super::request::Request;
 use super::versioning::{set_version, version_asked};
 use super::{Server, date};
 use crate::events::{Kind, Version};
-use crate::object::{Exempt, VersionName, Versioning};
+use crate::object::{Exempt, Lock, VersionName, Versioning};
 use crate::policy::Action;
 
 const BYPASS: &str = "x-amz-bypass-governance-retention";
@@ -37,7 +37,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         document: &[u8],
     ) -> Result<Answer<M, R>, Failure> {
-        self.store().set_lock(request.bucket(), words::parse_lock(document)?).await?;
+        self.set_lock(request.bucket(), words::parse_lock(document)?).await?;
         Ok(answer::empty(StatusCode::OK))
     }
 
@@ -46,6 +46,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let lock = words::parse_lock(document)?;
         if self.store().bucket(bucket).await?.versioning == Versioning::Unset {
             self.store().set_versioning(bucket, Versioning::Enabled, Exempt::default()).await?;
+        }
+        self.set_lock(bucket, lock).await
+    }
+
+    async fn set_lock(&self, bucket: &str, lock: Lock) -> Result<(), Failure> {
+        if self.store().rules(bucket).await?.is_some_and(|(_, rules)| rules.take_all_versions()) {
+            let text = "Remove the lifecycle rules with ExpiredObjectAllVersions or DelMarkerExpiration first.";
+            return Err(Failure::new(Code::InvalidBucketState, text));
         }
         Ok(self.store().set_lock(bucket, lock).await?)
     }

@@ -58,11 +58,13 @@ pub(super) const TIMESTAMP: &str = "20130524T000000Z";
 #[derive(Clone, Default)]
 pub(super) struct TestRuntime {
     now: Rc<Cell<u64>>,
+    sleepers: Rc<RefCell<Vec<Waker>>>,
 }
 
 impl TestRuntime {
     pub(super) fn pass(&self, duration: Duration) {
         self.now.set(Moment(self.now.get()).plus(duration).0);
+        self.sleepers.take().into_iter().for_each(Waker::wake);
     }
 }
 
@@ -75,7 +77,11 @@ impl Clock for TestRuntime {
     }
     async fn sleep(&self, duration: Duration) {
         let until = self.now().plus(duration);
-        poll_fn(|_| if self.now() >= until { Poll::Ready(()) } else { Poll::Pending }).await;
+        poll_fn(|task| {
+            self.sleepers.borrow_mut().push(task.waker().clone());
+            if self.now() >= until { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 }
 

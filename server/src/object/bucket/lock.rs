@@ -41,7 +41,9 @@ impl Lock {
         let default = self
             .default
             .map(|(mode, period)| Retention { mode, until_ms: now_ms + period.days() * DAY_MS });
-        Protection { retention: asked.retention.or(default), ..asked }
+        // An upload may outlast what it has asked for.
+        let binding = asked.retention.filter(|asked| now_ms < asked.until_ms);
+        Protection { retention: binding.or(default).or(asked.retention), ..asked }
     }
 
     /// The default's mode (u8; 0: there is none, and nothing follows), its unit (u8) and how many of that (u16).
@@ -84,5 +86,20 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     pub(super) fn require_upgraded_for_lock(&self) -> Result<()> {
         self.sets().try_for_each(|set| self.require_upgraded(set, "object lock"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_takes_the_place_of_a_retention_that_is_over() {
+        let mode = RetentionMode::Compliance;
+        let until =
+            |until_ms| Protection { retention: Some(Retention { mode, until_ms }), is_held: false };
+        let lock = Lock { default: Some((mode, Period::Days(1))) };
+        assert_eq!(lock.protection(until(5), 4), until(5));
+        assert_eq!(lock.protection(until(5), 5), until(5 + DAY_MS));
     }
 }

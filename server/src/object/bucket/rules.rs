@@ -94,7 +94,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let known = self.editions().0.borrow().get(&edition).cloned();
         match known {
             Some((rules, seen)) if self.runtime().now().since(seen) < TOLD_FOR => Some(rules),
-            _ => Box::pin(self.rules(bucket)).await.ok()?.map(|(_, rules)| rules),
+            _ => {
+                // One looks, and the others go on meanwhile.
+                self.editions().confirm(edition, self.runtime().now());
+                Box::pin(self.rules(bucket)).await.ok()?.map(|(_, rules)| rules)
+            }
         }
     }
 }

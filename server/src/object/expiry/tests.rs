@@ -196,10 +196,14 @@ fn what_has_changed_since_it_was_judged_stays() {
 
 #[test]
 fn a_version_that_was_brought_back_stays_even_if_it_is_superseded_again() {
-    for is_superseded in [false, true] {
+    for (is_superseded, versioning) in
+        [(false, Versioning::Enabled), (true, Versioning::Enabled), (true, Versioning::Suspended)]
+    {
         run(1, vec![keeping(0)], async move |tested| {
             tested.set(Versioning::Enabled).await;
-            let (name, marker) = (tested.put("key").await, tested.delete(None).await);
+            let name = tested.put("key").await;
+            tested.set(versioning).await;
+            let marker = tested.delete(None).await;
             let removal = tested.judged().await;
             tested.delete(Some(marker)).await;
             if is_superseded {
@@ -209,6 +213,28 @@ fn a_version_that_was_brought_back_stays_even_if_it_is_superseded_again() {
             assert!(tested.names().await.contains(&name));
         });
     }
+}
+
+#[test]
+fn a_version_stays_when_the_one_has_gone_that_was_to_be_kept() {
+    run(1, vec![keeping(1)], async |tested| {
+        tested.set(Versioning::Enabled).await;
+        let names = [tested.put("key").await, tested.put("key").await, tested.put("key").await];
+        let removal = tested.judged().await;
+        tested.delete(Some(names[1])).await;
+        assert_eq!(removal.await, 0);
+    });
+}
+
+#[test]
+fn no_rule_takes_all_versions_once_the_bucket_has_a_lock() {
+    run(1, vec![under("", Expiration::AllVersionsDays(1))], async |tested| {
+        tested.set(Versioning::Enabled).await;
+        tested.put("key").await;
+        let removal = tested.judged().await;
+        tested.0.set_lock(BUCKET, Default::default()).await.unwrap();
+        assert_eq!(removal.await, 0);
+    });
 }
 
 #[test]

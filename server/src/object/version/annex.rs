@@ -158,7 +158,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     ) -> Result<()> {
         for _ in 0..ATTEMPTS {
             let read = self.read_key(set, key).await?;
-            self.version_named(set, key, &read, name, false).await?.ok_or(Error::NoSuchVersion)?;
+            let version = self.version_named(set, key, &read, name, false).await?;
+            // A marker may have taken the place of a null version.
+            version.filter(|one| one.record.kind() != Kind::Marker).ok_or(Error::NoSuchVersion)?;
             let Some((_, head)) = read.head().filter(|(_, head)| head.kind() == Kind::Removed)
             else {
                 return Ok(());

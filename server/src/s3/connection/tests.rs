@@ -83,9 +83,9 @@ impl Setting {
 
     fn connection(&self) -> Pin<Box<dyn Future<Output = ()>>> {
         let stop = Rc::clone(&self.stop);
-        let stopped = poll_fn(move |_| match stop.get() {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        let stopped = poll_fn(move |task| {
+            task.waker().wake_by_ref();
+            if stop.get() { Poll::Ready(()) } else { Poll::Pending }
         });
         let (gate, lacks_room) = (Rc::clone(&self.gate), Rc::clone(&self.lacks_room));
         Box::pin(connection(self.pipe.clone(), self.runtime.clone(), gate, lacks_room, stopped))

@@ -96,6 +96,18 @@ fn rules_that_would_not_be_honoured_are_refused() {
 }
 
 #[test]
+fn a_rule_that_takes_all_versions_keeps_a_lock_away() {
+    let world = world();
+    let enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let lock = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+    world.ask("PUT", "/bucket?versioning", &[], enabled);
+    for (rule, status) in [(DELETED, 409), (DAY, 200)] {
+        assert_eq!(set(&world, rule).status, 200);
+        assert_eq!(world.ask("PUT", "/bucket?object-lock", &[], lock).status, status);
+    }
+}
+
+#[test]
 fn answers_tell_when_an_object_expires() {
     let (world, tagged) = (world(), [("x-amz-tagging", "a=b")]);
     assert_eq!(set(&world, &format!("<Filter>{TAG}</Filter>{DAY}")).status, 200);
