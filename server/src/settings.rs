@@ -19,6 +19,7 @@ use std::time::Duration;
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
+use futures_util::future::join;
 use serde::{Deserialize, Serialize};
 
 pub use adjustable::{Adjustable, Basis};
@@ -237,11 +238,9 @@ impl<M: Mailbox, R: Runtime> Settings<M, R> {
                 Err(object::Error::Conflict) => {}
                 Err(error) => return Err(error.into()),
                 Ok(()) => {
-                    if !stored.agrees_about_providers(&held) {
-                        self.identities.publish().await?;
-                    }
-                    self.store.runtime().sleep(APPLIED_AFTER).await;
-                    return Ok(());
+                    // Also where nothing differs: whoever changed a provider before may not have come to say so.
+                    let applied = self.store.runtime().sleep(APPLIED_AFTER);
+                    return Ok(join(self.identities.publish(), applied).await.0?);
                 }
             }
         }

@@ -1,5 +1,5 @@
-//! A user who is let in and locked out again and again while nodes die and are paused. Whoever is let in by a
-//! request that began after its right was taken away, and that was acknowledged, is a fault; so is one who is turned
+//! A user who is let in and locked out again and again, in each way that there is, while nodes die and are paused. Whoever
+//! is let in, by its own access key or a further one, by a request that began after its right was taken away, and that was acknowledged, is a fault; so is one who is turned
 //! away after it was given.
 
 use std::cell::{Cell, RefCell};
@@ -12,7 +12,9 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_server::environment::Environment;
-use basalt_server::identity::{Identities, Secret, User, WrappingKeys};
+use basalt_server::identity::{
+    AccessKey, Group, Identities, Kept, NamedPolicy, Rights, Secret, Subject, User, WrappingKeys,
+};
 use basalt_server::settings::Basis;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
@@ -27,6 +29,9 @@ const NODES: usize = 3;
 const DRIVES: usize = 6;
 const CHANGES: usize = 12;
 const USER: &str = "alice";
+const KEY: &str = "key-of-alice";
+const GROUP: &str = "staff";
+const POLICY: &str = "of-staff";
 const LOOKERS: u64 = 4;
 /// Nobody waits longer for a node that may be gone.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -46,6 +51,50 @@ type Known = Identities<SimMailbox, SimRuntime>;
 
 /// One life of a node, and what its cores know in it.
 type Life = (Rc<Node>, Vec<Known>);
+
+/// How the user is locked out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Bar {
+    Disabled,
+    Removed,
+    OutOfGroup,
+    GroupDisabled,
+    PolicyRemoved,
+}
+
+const BARS: [Bar; 5] =
+    [Bar::Disabled, Bar::Removed, Bar::OutOfGroup, Bar::GroupDisabled, Bar::PolicyRemoved];
+
+/// Writes the user, its key, its group and that one's policy, all in order but for `bar`. Whether that was done.
+async fn write(known: &Known, bar: Option<Bar>) -> bool {
+    async fn set<T: Kept + Clone>(known: &Known, name: &str, value: Option<T>) -> bool {
+        known.change(name, |_| Ok::<_, Infallible>(value.clone())).await.is_ok()
+    }
+    let (unless, secret) = (|which| bar != Some(which), Secret::new("alices-secret"));
+    let key = AccessKey {
+        parent: USER.to_owned(),
+        secret: secret.clone(),
+        enabled: true,
+        ..AccessKey::default()
+    };
+    let groups = unless(Bar::OutOfGroup).then(|| GROUP.to_owned()).into_iter().collect();
+    let user = User { secret, enabled: unless(Bar::Disabled), groups, ..User::default() };
+    let group = Group {
+        enabled: unless(Bar::GroupDisabled),
+        policies: vec![POLICY.to_owned()],
+        updated_ms: 0,
+    };
+    let document = r#"{"Version": "2012-10-17", "Statement": []}"#.to_owned();
+    let policy = NamedPolicy { document, created_ms: 0, updated_ms: 0 };
+    set(known, KEY, Some(key)).await
+        && set(known, POLICY, unless(Bar::PolicyRemoved).then_some(policy)).await
+        && set(known, GROUP, Some(group)).await
+        && set(known, USER, unless(Bar::Removed).then_some(user)).await
+}
+
+fn has_policy(subject: &Subject) -> bool {
+    !matches!(&subject.rights, Rights::Of(policies) if policies.is_empty())
+}
 
 #[derive(Default)]
 struct Door {
@@ -111,15 +160,13 @@ impl Door {
         world: &SimRuntime,
         shared: &Shared,
         prng: &mut Prng,
-        enabled: bool,
+        is_let_in: bool,
         publishes: bool,
     ) -> bool {
         let Some((core, known)) = self.any(shared, prng) else { return false };
+        let bar = (!is_let_in).then(|| BARS[prng.index(BARS.len())]);
         let changing = async move {
-            let user = User { secret: Secret::new("alices-secret"), enabled, ..User::default() };
-            let change = |_| Ok::<_, Infallible>(Some(user.clone()));
-            known.change(USER, change).await.is_ok()
-                && (!publishes || known.publish().await.is_ok())
+            write(&known, bar).await && (!publishes || known.publish().await.is_ok())
         };
         on(world, &core, changing).await == Some(true)
     }
@@ -148,15 +195,15 @@ async fn look_forever(world: SimRuntime, shared: Rc<Shared>, door: Rc<Door>, mut
     loop {
         world.sleep(prng.duration(Duration::ZERO..Duration::from_millis(60))).await;
         let Some((core, known)) = door.any(&shared, &mut prng) else { continue };
-        let began = world.now();
-        let found = on(&world, &core, async move { known.subject(USER).await }).await;
+        let (began, name) = (world.now(), if prng.coin() { USER } else { KEY });
+        let found = on(&world, &core, async move { known.subject(name).await }).await;
         let Some((Ok(found), (is_let_in, since))) = found.zip(door.stands.get()) else { continue };
         if began <= since {
             continue;
         }
         let mut came = door.came.borrow_mut();
         came.judged += 1;
-        if found.is_some() != is_let_in {
+        if found.is_some_and(|subject| has_policy(&subject)) != is_let_in {
             let after_ms = began.since(since).as_millis();
             came.wrong.push(format!("let in: {}, {after_ms} ms after the contrary", !is_let_in));
         }

@@ -63,17 +63,12 @@ impl Asking<'_> {
 
     /// As [`Self::check`]; about itself somebody may do whatever is not denied.
     pub fn check_about(&self, user: &str, action: Action) -> Result<(), Refusal> {
-        self.check_for(user, action, None)
+        self.check_for(user, action, About::Deployment)
     }
 
-    /// As [`Self::check_about`], for an access key that is good for so long.
-    pub fn check_for(
-        &self,
-        user: &str,
-        action: Action,
-        seconds: Option<i64>,
-    ) -> Result<(), Refusal> {
-        match (self.verdict)(action, seconds.map_or(About::Deployment, About::Lasting)) {
+    /// As [`Self::check_about`], where policies are told more.
+    pub fn check_for(&self, user: &str, action: Action, about: About) -> Result<(), Refusal> {
+        match (self.verdict)(action, about) {
             Verdict::Allowed => Ok(()),
             Verdict::Silent if user == self.user && !self.is_bound => Ok(()),
             Verdict::Silent | Verdict::Denied => Err(denied(&[action])),

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use super::asking::Asking;
 use super::call::{Form, Parameters};
 use super::refusal::{Reason, Refusal};
-use crate::identity::{self, Identities, Kept, Unchanged};
+use crate::identity::{self, Identities, Kept, Secret, Unchanged};
 use crate::policy::{Action, Json, combined};
 use crate::sign_in::ldap;
 
@@ -223,6 +223,8 @@ pub struct Context<'a, M: Mailbox, R: Runtime> {
     pub identities: &'a Identities<M, R>,
     pub directories: &'a ldap::Client<R>,
     pub asking: &'a Asking<'a>,
+    /// By which it has signed.
+    pub secret: &'a Secret,
     pub parameters: &'a Parameters,
     /// Names that are root's, or of users whom a file declares.
     pub is_reserved: &'a dyn Fn(&str) -> bool,
@@ -233,6 +235,22 @@ impl<M: Mailbox, R: Runtime> Context<'_, M, R> {
     /// Does what is asked, and gives out what is answered, nothing where that is nothing. The body is
     /// as it was before it was sealed.
     pub async fn run(&self, call: Call, body: Vec<u8>) -> Result<Vec<u8>> {
+        let outcome = self.perform(call, body).await;
+        // Clients take these for done, and whoever did it before may not have come to say so.
+        if let Err(Error::Refused(Refusal { reason, .. })) = &outcome
+            && matches!(
+                (call, reason),
+                (_, Reason::PolicyUnchanged)
+                    | (Call::RemoveUser, Reason::NoSuchUser)
+                    | (Call::RemoveAccessKey, Reason::NoSuchServiceAccount)
+            )
+        {
+            self.publish().await?;
+        }
+        outcome
+    }
+
+    async fn perform(&self, call: Call, body: Vec<u8>) -> Result<Vec<u8>> {
         let told = match call {
             Call::AddUser => users::add(self, &body).await.map(done)?,
             Call::RemoveUser => users::remove(self).await.map(done)?,

@@ -125,12 +125,17 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         self.wrapping.name.as_deref()
     }
 
-    /// Changes with the root credentials, and tells nothing of them.
-    pub(super) fn mark_of_root(&self, keys: &Keys) -> String {
-        // The one that is derived from them stands first, or behind the master key.
-        let derived = self.wrapping.keys.get(usize::from(self.wrapping.name.is_some()));
-        let text = format!("root {} {derived:?}", self.root());
-        BASE64.encode(&keys.sign(keys.newest(), &text).expect("the newest is there")[..12])
+    /// Changes with the credentials of root, or of a user whom a file declares, and tells nothing of them. Of these the
+    /// store keeps nothing by which their tokens could be ended. Others have no mark.
+    pub(super) fn mark_of(&self, name: &str, keys: &Keys) -> Option<String> {
+        let text = if self.is_root(name) {
+            // The one that is derived from them stands first, or behind the master key.
+            let derived = self.wrapping.keys.get(usize::from(self.wrapping.name.is_some()));
+            format!("root {name} {derived:?}")
+        } else {
+            format!("declared {name} {}", self.declared.get(name)?.secret.reveal())
+        };
+        Some(BASE64.encode(&keys.sign(keys.newest(), &text).expect("the newest is there")[..12]))
     }
 
     /// The keys of this deployment, made where it has none yet.

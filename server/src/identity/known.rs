@@ -31,13 +31,10 @@ const LEASE: Duration = Duration::from_millis(400);
 const RENEWED_AFTER: Duration = Duration::from_millis(200);
 /// Longer than a lease by what two clocks may run apart.
 const PUBLISHED_AFTER: Duration = Duration::from_millis(450);
-/// A change whose maker failed before it wrote the revision binds after this.
-const REMEMBERED_FOR: Duration = Duration::from_secs(60);
+/// A change whose maker failed before it wrote the revision binds after this and a lease.
+const REMEMBERED_FOR: Duration = Duration::from_secs(59);
 const SUBJECTS_MAX: usize = 100_000;
 const POLICIES_MAX: usize = 10_000;
-
-/// Whom an access key stands for, and since when that is known.
-type Found = (Moment, Option<Rc<Subject>>);
 
 #[derive(Default)]
 pub(super) struct Known {
@@ -46,11 +43,13 @@ pub(super) struct Known {
     revision: RefCell<Option<Bytes>>,
     /// When the revision was last begun to be read.
     read_at: Cell<Option<Moment>>,
+    /// Nothing that is remembered was begun to be looked up before.
+    since: Cell<Option<Moment>>,
     is_renewing: Cell<bool>,
     keys: RefCell<Option<Rc<Keys>>>,
     providers: RefCell<Option<Rc<Providers>>>,
     /// By access key; `None` is nobody.
-    subjects: RefCell<BTreeMap<String, Found>>,
+    subjects: RefCell<BTreeMap<String, Option<Rc<Subject>>>>,
     /// By name.
     policies: RefCell<BTreeMap<String, Rc<Policy>>>,
 }
@@ -91,19 +90,11 @@ impl Known {
         }
     }
 
-    fn subject(&self, access_key: &str, now: Moment) -> Option<Option<Rc<Subject>>> {
-        let subjects = self.subjects.borrow();
-        let (since, subject) = subjects.get(access_key)?;
-        (now.since(*since) < REMEMBERED_FOR).then(|| subject.clone())
+    fn subject(&self, access_key: &str) -> Option<Option<Rc<Subject>>> {
+        self.subjects.borrow().get(access_key).cloned()
     }
 
-    fn keep_subject(
-        &self,
-        generation: u64,
-        access_key: &str,
-        since: Moment,
-        subject: &Option<Rc<Subject>>,
-    ) {
+    fn keep_subject(&self, generation: u64, access_key: &str, subject: &Option<Rc<Subject>>) {
         if generation != self.generation.get() {
             return;
         }
@@ -111,7 +102,7 @@ impl Known {
         if subjects.len() >= SUBJECTS_MAX {
             subjects.clear();
         }
-        subjects.insert(access_key.to_owned(), (since, subject.clone()));
+        subjects.insert(access_key.to_owned(), subject.clone());
     }
 
     fn forget(&self) {
@@ -130,9 +121,11 @@ impl Known {
         if self.read_at.get().is_some_and(|at| at > began) {
             return;
         }
-        if *held != revision {
+        let is_old = self.since.get().is_none_or(|since| began.since(since) >= REMEMBERED_FOR);
+        if *held != revision || is_old {
             *held = revision;
             self.forget();
+            self.since.set(Some(began));
         }
         self.read_at.set(Some(began));
     }
@@ -162,13 +155,12 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         look_up: impl Future<Output = Result<Option<Subject>>>,
     ) -> Result<Option<Rc<Subject>>> {
         self.be_current().await?;
-        let now = self.store.runtime().now();
-        if let Some(subject) = self.known.subject(name, now) {
+        if let Some(subject) = self.known.subject(name) {
             return Ok(subject);
         }
         let generation = self.known.generation();
         let subject = look_up.await?.map(Rc::new);
-        self.known.keep_subject(generation, name, now, &subject);
+        self.known.keep_subject(generation, name, &subject);
         Ok(subject)
     }
 

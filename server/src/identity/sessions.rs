@@ -27,9 +27,9 @@ pub struct Session {
     pub(super) made_ms: u64,
     /// The one that signed its token.
     pub(super) key: u32,
-    /// The mark of root's credentials, where it is root's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) root: Option<String>,
+    /// Of its holder's credentials, where these have one.
+    #[serde(default, rename = "root", skip_serializing_if = "Option::is_none")]
+    pub(super) mark: Option<String>,
 }
 
 /// Of one holder, by its name; the newest first. Some may have ended.
@@ -69,7 +69,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
                 if wanted(&name, &one)
                     && now_ms < one.expires_ms
                     && one.key == self.keys().await?.newest()
-                    && self.holder(&name, one.root.as_deref(), one.made_ms).await?.is_some()
+                    && self.holder(&name, one.mark.as_deref(), one.made_ms).await?.is_some()
                 {
                     found.push((name.clone(), one));
                 }

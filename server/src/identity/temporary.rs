@@ -1,7 +1,7 @@
 //! Credentials that end by themselves. Nothing has to be kept of them: the session token says whose they are and until
 //! when, and is signed with the deployment's own key; the secret follows from that key and the access key. They end
-//! with their user, or when its tokens are revoked; those of a guest end with its provider, root's with its
-//! credentials, and all when the key is renewed.
+//! with their user, or when its tokens are revoked; those of a guest end with its provider, those of root and of
+//! a file's users with their credentials, and all when the key is renewed.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -48,9 +48,9 @@ struct Claims {
     /// Who the parent is, where a provider knows it and not the store: [`pack`]ed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     guest: Option<String>,
-    /// Where the parent is root: the mark of its credentials.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    root: Option<String>,
+    /// Of the parent's credentials, where these have one.
+    #[serde(default, rename = "root", skip_serializing_if = "Option::is_none")]
+    mark: Option<String>,
 }
 
 /// Whom temporary credentials are made for.
@@ -77,7 +77,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             Holder::User(name) => (name.to_owned(), None),
             Holder::Guest(guest) => (guest.name.clone(), Some(pack(guest))),
         };
-        let root = (guest.is_none() && self.is_root(&parent)).then(|| self.mark_of_root(&keys));
+        let mark = self.mark_of(&parent, &keys).filter(|_| guest.is_none());
         if guest.is_none() {
             let session = Session {
                 access_key: access_key.clone(),
@@ -85,7 +85,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
                 policy: policy.map(str::to_owned),
                 made_ms: now_ms,
                 key: keys.newest(),
-                root: root.clone(),
+                mark: mark.clone(),
             };
             self.note_session(&parent, session).await;
         }
@@ -96,7 +96,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             iat_ms: now_ms,
             policy: policy.map(|policy| BASE64.encode(policy)),
             guest,
-            root,
+            mark,
         };
         let header = json!({"alg": "HS512", "typ": "JWT", "kid": keys.newest()}).to_string();
         let claims = serde_json::to_string(&claims).expect("texts and numbers");
@@ -124,7 +124,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         let Some(secret) = secret(&keys, key, access_key) else { return Ok(None) };
         let owner = match &claims.guest {
             Some(guest) => self.guest(&unpack(guest)?).await?,
-            None => self.holder(&claims.parent, claims.root.as_deref(), claims.iat_ms).await?,
+            None => self.holder(&claims.parent, claims.mark.as_deref(), claims.iat_ms).await?,
         };
         let Some(owner) = owner else { return Ok(None) };
         let bounds = match &claims.policy {
@@ -142,16 +142,20 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         Ok(Some(owner.by(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
     }
 
-    /// The user, or root by its mark, if what was made for it then is still good.
+    /// The user, or root, if what was made for it then, with that mark, is still good.
     pub(super) async fn holder(
         &self,
         name: &str,
-        root: Option<&str>,
+        mark: Option<&str>,
         made_ms: u64,
     ) -> Result<Option<Owner>> {
-        let Some(mark) = root else { return self.parent(name, made_ms).await };
-        let keys = self.keys().await?;
-        Ok((mark == self.mark_of_root(&keys)).then(|| self.root_as_owner()))
+        if mark != self.mark_of(name, &*self.keys().await?).as_deref() {
+            return Ok(None);
+        }
+        match self.is_root(name) {
+            true => Ok(Some(self.root_as_owner())),
+            false => self.parent(name, made_ms).await,
+        }
     }
 
     /// Ends what was made for a user so far.

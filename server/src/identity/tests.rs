@@ -90,6 +90,43 @@ fn a_change_that_was_never_published_binds_within_a_minute() {
 }
 
 #[test]
+fn so_does_that_of_a_policy() {
+    run(2, async |here, there| {
+        let policies = vec!["own".to_owned()];
+        set(&here, "alice", Some(User { policies, ..user("alice-secret") })).await;
+        let document = r#"{"Version": "2012-10-17", "Statement": []}"#.to_owned();
+        set(&here, "own", Some(NamedPolicy { document, created_ms: 0, updated_ms: 0 })).await;
+        assert_eq!(found(&there, "alice").await, Some(("alice".to_owned(), Some(1))));
+        set::<NamedPolicy>(&here, "own", None).await;
+        here.store.runtime().sleep(Duration::from_secs(60)).await;
+        assert_eq!(found(&there, "alice").await, Some(("alice".to_owned(), Some(0))));
+    });
+}
+
+#[test]
+fn tokens_of_a_declared_user_end_with_its_secret() {
+    let world = TestStore::new(2, NOW_MS);
+    let declaring = |secret: &str| {
+        let owner = subject::Owner {
+            name: "alice".to_owned(),
+            rights: Rights::Of(Vec::new()),
+            guest: None,
+        };
+        let alice = ("alice".to_owned(), Rc::new(owner.by(Secret::new(secret), None, None)));
+        Core { declared: Rc::new(Declared::from([alice])), ..core(&world) }
+    };
+    let [before, same, after] = ["alice-secret", "alice-secret", "another-secret"].map(declaring);
+    world.simulation.block_on(&world.runtime, async move {
+        let made = before.make_temporary(Holder::User("alice"), Duration::from_secs(900), None);
+        let made = made.await.expect("made");
+        for (core, is_good) in [(same, true), (after, false)] {
+            let found = core.temporary(&made.access_key, &made.token).await.expect("looked up");
+            assert_eq!(found.is_some(), is_good);
+        }
+    });
+}
+
+#[test]
 fn nothing_is_asked_of_the_drives_while_nothing_changes() {
     run(3, async |here, _| {
         set(&here, "alice", Some(user("alice-secret"))).await;

@@ -7,6 +7,7 @@ mod identities;
 mod onlooking;
 mod services;
 mod settings;
+mod signed;
 mod walk;
 
 use basalt_engine::seam::Runtime;
@@ -17,17 +18,18 @@ use http_body::Body;
 
 use super::Server;
 use super::answer::{self, Answer};
-use super::auth::{Arrival, Head};
+use super::auth::{Administrator, Arrival};
 use super::error::{Code, Failure};
 use super::incoming::Incoming;
 use super::target::{Query, Target};
 use super::watch::Watch;
-use crate::admin::call::Parameters;
+use crate::admin::call::{Form, Parameters};
 use crate::admin::onlooking::View;
 use crate::admin::refusal::{Reason, Refusal};
 use crate::admin::{self, Asked, Question, providers, settings as settings_calls};
 use crate::policy::Action;
 use bodies::Sent;
+use signed::Signed;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Where the host names a bucket, the path is a key.
@@ -50,18 +52,28 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             let text = format!("The admin API is spoken in version {spoken}, not in {version:?}.");
             return Err(Failure::new(Code::AdminVersionMismatch, text));
         }
-        let target = Target::parse(uri.path(), uri.query())?;
-        let method_name = method.as_str();
-        let mut head =
-            Head { method: method_name, target: &target, headers, body_sha256, claimant: None };
-        let claimant = self.claimant(&head).await?;
-        head.claimant = claimant.as_ref();
-        let mut administrator = self.inner.gate.administrator(&head, arrival)?;
+        let signed = Signed {
+            method: method.clone(),
+            target: Target::parse(uri.path(), uri.query())?,
+            headers: headers.clone(),
+            body_sha256: body_sha256.map(str::to_owned),
+            arrival,
+        };
+        let target = &signed.target;
+        let mut administrator = self.administrator(&signed).await?;
         if let Some(traced) = body.flight.traced() {
             traced.is_signed_by(Some(administrator.signer()));
         }
-        let verdict = |action, about| administrator.verdict(action, &about);
-        let asking = administrator.asking(&verdict);
+        let form = let_in(&administrator, &asked, &target.query)?;
+        let sent = Sent { headers, payload: administrator.payload.clone(), body, watch };
+        let body = self.carried(form, sent, &administrator.secret).await?;
+        if form != Form::Nothing {
+            administrator = self.administrator(&signed).await?;
+            let_in(&administrator, &asked, &target.query)?;
+        }
+        let (verdict, secret) =
+            (|action, about| administrator.verdict(action, &about), &administrator.secret);
+        let asking = administrator.asking_by(&verdict);
         match asked {
             Asked::Known(Question::Info) => {
                 asking.check(Question::Info.actions())?;
@@ -86,11 +98,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             Asked::ToLookOn(sight) => {
                 asking.check(&[sight.action()])?;
-                Ok(self.show(View::parse(sight, &parameters(&target.query))?).await)
+                let view = View::parse(sight, &parameters(&target.query))?;
+                Ok(self.show(view, signed, sight.action()).await)
             }
             Asked::OfScanning => {
                 asking.check(Question::Scanning { is_last: true }.actions())?;
-                Ok(self.tell_of_scanning(&parameters(&target.query)))
+                Ok(self.tell_of_scanning(signed))
             }
             Asked::OfPool => {
                 asking.check(Question::Pools.actions())?;
@@ -113,43 +126,24 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 Ok(answer::json((self.inner.admin)(question).await?))
             }
             Asked::OfWalk => {
-                asking.check(&[Action::Heal])?;
-                let payload = administrator.payload.clone();
-                let sent = Sent { headers, payload, body, watch };
-                let asked = self.walk_asked(&target, sent, &administrator.secret).await?;
+                let asked = walk::asked(target, &body)?;
                 Ok(answer::json((self.inner.admin)(Question::Walk(asked)).await?))
             }
-            Asked::OfSettings(call) => {
-                settings_calls::Call::check(&asking)?;
-                let payload = administrator.payload.clone();
-                let sent = Sent { headers, payload, body, watch };
-                self.configure((call, &target.query, sent), &administrator.secret).await
-            }
+            Asked::OfSettings(call) => self.configure((call, &target.query, &body), secret).await,
             Asked::OfBuckets(call) => {
-                asking.check(&[call.action()])?;
-                let payload = administrator.payload.clone();
-                let sent = Sent { headers, payload, body, watch };
                 let named = target.query.filled("bucket").map(str::to_owned);
-                self.move_settings((call, named, sent), &administrator.secret).await
+                self.move_settings((call, named, &body), secret).await
             }
-            Asked::OfProviders(call) => {
-                providers::Call::check(&asking)?;
-                let payload = administrator.payload.clone();
-                let sent = Sent { headers, payload, body, watch };
-                self.provide((call, sent), &administrator.secret).await
-            }
+            Asked::OfProviders(call) => self.provide((call, &body), secret).await,
             Asked::OfIdentities(call) => {
-                let payload = administrator.payload.clone();
-                let sent = Sent { headers, payload, body, watch };
-                let asked = (call, &target.query, sent);
-                self.manage(asked, (&asking, &administrator.secret), arrival.now_ms).await
+                self.manage((call, &target.query, body), (&asking, secret), arrival.now_ms).await
             }
             Asked::OfMasterKeys(call) => {
                 let (identities, parameters) = (&self.inner.identities, parameters(&target.query));
                 Ok(answer::json(call.run(identities, &asking, &parameters).await?))
             }
             Asked::OfAccount => {
-                let mut account = self.account(&asking, arrival.now_ms).await?;
+                let mut account = self.account((&asking, secret), arrival.now_ms).await?;
                 account["Buckets"] = self.buckets_of(&mut administrator.asker).await?;
                 Ok(answer::json(account.to_string()))
             }
@@ -175,6 +169,25 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         *answer.status_mut() = failure.code.status();
         answer
     }
+}
+
+/// Decides about the calls that may have a body, which is not read before it is clear that they may be. Answers what
+/// comes with the call.
+fn let_in(
+    administrator: &Administrator,
+    asked: &Asked<'_>,
+    query: &Query,
+) -> Result<Form, Refusal> {
+    administrator.asking(|asking| match asked {
+        Asked::OfWalk => asking.check(&[Action::Heal]).map(|()| walk::carries(query)),
+        Asked::OfSettings(call) => settings_calls::Call::check(asking).map(|()| call.carries()),
+        Asked::OfBuckets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
+        Asked::OfProviders(call) => providers::Call::check(asking).map(|()| call.carries()),
+        Asked::OfIdentities(call) => {
+            call.check(asking, &parameters(query)).map(|()| call.carries())
+        }
+        _ => Ok(Form::Nothing),
+    })
 }
 
 fn parameters(query: &Query) -> Parameters {

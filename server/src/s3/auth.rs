@@ -41,6 +41,7 @@ use mismatch::{expired, mismatch, skewed, with_canonical_request, with_string_to
 use payload::SIGNED_CHUNKS;
 use users::Users;
 
+pub(super) use administrator::Administrator;
 pub(super) use claimant::access_key_of_form;
 pub(super) use decision::{Admitted, Asker, Authorized, Policies, hide_absence};
 pub(super) use facts::Arrival;

@@ -50,15 +50,6 @@ impl Stored {
         self.0.contains_key(section)
     }
 
-    /// Whether both say the same about who may sign in.
-    pub(super) fn agrees_about_providers(&self, other: &Self) -> bool {
-        let of = |stored: &Self| {
-            let found = stored.0.iter().filter(|(name, _)| name.starts_with("identity_"));
-            found.map(|(name, keys)| (name.clone(), keys.clone())).collect::<Vec<_>>()
-        };
-        of(self) == of(other)
-    }
-
     /// All sections in which something was set.
     pub fn sections(&self) -> impl Iterator<Item = Section<'_>> {
         self.0.keys().filter_map(|name| Section::parse(name))

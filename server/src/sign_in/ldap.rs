@@ -2,6 +2,8 @@
 //!
 //! An account of its own looks people up; their password is tried as theirs, and their groups are looked up by that
 //! account again. Who is not there is told no more than who has the wrong password, after the same time.
+//!
+//! Directories find a name however it is spelled, and policies do not: somebody is called as the directory writes it.
 
 mod ber;
 mod conversation;
@@ -30,7 +32,7 @@ use crate::identity::Secret;
 use crate::outgoing::{Destination, Dialer};
 use crate::refusal::Refusal;
 use crate::settings::Section;
-use conversation::{Conversation, Scope};
+use conversation::{Conversation, Found, Scope};
 use filter::{Filter, User};
 
 const SUBSYSTEM: &str = "identity_ldap";
@@ -160,7 +162,7 @@ impl<R: Runtime> Client<R> {
         (name, password): (&str, &str),
         from: IpAddr,
     ) -> Result<Guest, Error> {
-        let turn = self.turn((from, name.to_owned()))?;
+        let turn = self.turn((from, folded(name)))?;
         let _turn = turn.lock().await;
         let began = self.runtime.now();
         let outcome = self.in_time(self.look_up(directory, name, Some(password))).await;
@@ -198,12 +200,13 @@ impl<R: Runtime> Client<R> {
             let mut conversation = self.connect(directory).await?;
             let found = match Dn::parse(name) {
                 None if entry == Entry::Group => None,
-                None => person(&mut conversation, directory, name).await?,
+                None => person(&mut conversation, directory, name).await?.map(|person| person.dn),
                 Some(dn) => {
                     let every = Filter::parse("(objectClass=*)").expect("it is one");
                     let every = every.encode(User { name: "", dn: "" });
-                    let found = conversation.search(&dn.to_string(), Scope::Base, every).await?;
-                    found.and_then(|found| found.into_iter().next())
+                    let found =
+                        conversation.search(&dn.to_string(), Scope::Base, every, &[]).await?;
+                    found.and_then(|found| Some(found.into_iter().next()?.dn))
                 }
             };
             conversation.end().await;
@@ -249,7 +252,9 @@ impl<R: Runtime> Client<R> {
         password: Option<&str>,
     ) -> Result<Option<Guest>, conversation::Error> {
         let mut conversation = self.connect(directory).await?;
-        let Some(dn) = person(&mut conversation, directory, name).await? else { return Ok(None) };
+        let Some(Person { dn, name }) = person(&mut conversation, directory, name).await? else {
+            return Ok(None);
+        };
         if let Some(password) = password {
             if !conversation.knows(&dn, password).await? {
                 return Ok(None);
@@ -259,17 +264,16 @@ impl<R: Runtime> Client<R> {
         let mut groups = Vec::new();
         if let Some(Area { bases, filter }) = &directory.groups {
             for base in bases {
-                let filter = filter.encode(User { name, dn: &dn });
-                let found = conversation.search(base, Scope::Subtree, filter).await?;
-                groups.extend(found.unwrap_or_default());
+                let filter = filter.encode(User { name: &name, dn: &dn });
+                let found = conversation.search(base, Scope::Subtree, filter, &[]).await?;
+                groups.extend(found.into_iter().flatten().map(|group| group.dn));
             }
         }
         conversation.end().await;
         let written = |dn: &String| Dn::parse(dn).map(|dn| dn.to_string());
         let Some(written_dn) = written(&dn) else { return Ok(None) };
         let groups = groups.iter().filter_map(written).collect();
-        let source =
-            Source::Ldap { directory: directory.fingerprint(), user: name.to_owned(), groups };
+        let source = Source::Ldap { directory: directory.fingerprint(), user: name, groups };
         Ok(Some(Guest { name: written_dn, source, says: BTreeMap::new() }))
     }
 }
@@ -285,22 +289,39 @@ async fn take_account(
     }
 }
 
+struct Person {
+    dn: String,
+    /// By which it signs in.
+    name: String,
+}
+
+/// The same for the usual spellings of a name.
+fn folded(name: &str) -> String {
+    name.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase()
+}
+
 /// The one entry of this name. Several are none: nobody could say which is meant.
 async fn person(
     conversation: &mut Conversation,
     directory: &Directory,
-    name: &str,
-) -> Result<Option<String>, conversation::Error> {
-    let mut found = Vec::new();
-    for base in &directory.people.bases {
-        let filter = directory.people.filter.encode(User { name, dn: "" });
-        found.extend(conversation.search(base, Scope::Subtree, filter).await?.unwrap_or_default());
+    typed: &str,
+) -> Result<Option<Person>, conversation::Error> {
+    let Area { bases, filter } = &directory.people;
+    let (attributes, mut found) = (filter.naming_attributes().unwrap_or_default(), Vec::new());
+    for base in bases {
+        let filter = filter.encode(User { name: typed, dn: "" });
+        let more = conversation.search(base, Scope::Subtree, filter, &attributes).await?;
+        found.extend(more.unwrap_or_default());
     }
-    match found.len() {
-        0 => Ok(None),
-        1 => Ok(found.pop()),
-        _ => Err(conversation::Error::Ambiguous),
+    let Some(Found { dn, values }) = found.pop() else { return Ok(None) };
+    if !found.is_empty() {
+        return Err(conversation::Error::Ambiguous);
     }
+    let name = match values.is_empty() {
+        true => Some(typed.to_owned()),
+        false => values.into_iter().find(|value| folded(value) == folded(typed)),
+    };
+    Ok(name.map(|name| Person { dn, name }))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //!
 //! Everybody may make, see and remove its own, unless a policy denies it. No key can do more than whoever it is
 //! of, and none gets more than whoever made it: only root makes keys of root, and a key that a policy binds makes
-//! keys of its own user that are bound by the same.
+//! keys of its own user that are bound by the same, and end no later than itself.
 
 pub(super) mod of_directory;
 pub(super) mod of_providers;
@@ -20,7 +20,7 @@ use time::format_description::well_known::Rfc3339;
 use super::policies::understood;
 use super::users::{check_access_key, check_secret};
 use super::{Context, Result, parse, status, users};
-use crate::admin::asking::Asking;
+use crate::admin::asking::{About, Asking};
 use crate::admin::refusal::{Reason, Refusal};
 use crate::identity::{
     ACCESS_KEY_CHARACTERS, AccessKey, SECRET_CHARACTERS, Secret, User, random_text,
@@ -105,6 +105,13 @@ fn expires(text: Option<&str>, now_ms: u64) -> Result<Option<u64>, Refusal> {
     }
 }
 
+/// As policies are told it: a key without an end lasts longer than any limit.
+fn lasting(expires_ms: Option<u64>, now_ms: u64) -> About {
+    About::Lasting(
+        expires_ms.map_or(i64::MAX, |ms| ms.saturating_sub(now_ms).div_ceil(1000) as i64),
+    )
+}
+
 fn check_texts(name: &str, description: &str) -> Result<(), Refusal> {
     let is_named = name.is_empty() || name.starts_with(|first: char| first.is_ascii_alphabetic());
     if !is_named || name.chars().count() > NAME_CHARACTERS_MAX {
@@ -176,15 +183,16 @@ async fn make<M: Mailbox, R: Runtime>(
     guest: Option<&Guest>,
 ) -> Result<String> {
     let (asking, identities) = (context.asking, context.identities);
-    let expires_ms = expires(wanted.expiration.as_deref(), context.now_ms)?;
-    let seconds = expires_ms.map(|ms| ms.saturating_sub(context.now_ms).div_ceil(1000) as i64);
-    asking.check_for(parent, Action::CreateServiceAccount, seconds)?;
+    let own = identities.read::<AccessKey>(asking.access_key).await?;
+    let own_end = own.as_ref().and_then(|key| key.expires_ms).filter(|_| parent == asking.user);
+    let wanted_end = expires(wanted.expiration.as_deref(), context.now_ms)?;
+    let expires_ms = wanted_end.into_iter().chain(own_end).min();
+    asking.check_for(parent, Action::CreateServiceAccount, lasting(expires_ms, context.now_ms))?;
     let is_roots = guest.is_none() && identities.is_root(parent);
     let mut policy = match wanted.policy.clone() {
         Some(document) => policy(document)?,
         None => None,
     };
-    let own = identities.read::<AccessKey>(asking.access_key).await?;
     match own.and_then(|key| key.policy) {
         // Made by one that is bound, for the same user: by the same bounds.
         Some(bounds) if policy.is_none() && asking.is_bound && parent == asking.user => {
@@ -268,6 +276,10 @@ pub(super) async fn update<M: Mailbox, R: Runtime>(
     let put = |before: Option<AccessKey>| {
         let mut key = before.ok_or_else(no_such_key)?;
         check_reach(context.asking, &key.parent, context.identities.is_root(&key.parent))?;
+        if let Some(expires_ms) = expires_ms {
+            let lasting = lasting(expires_ms, context.now_ms);
+            context.asking.check_for(&key.parent, Action::UpdateServiceAccount, lasting)?;
+        }
         if !changes.new_secret_key.is_empty() {
             key.secret = Secret::new(changes.new_secret_key.as_str());
         }

@@ -75,6 +75,12 @@ struct Mapping {
     updated_at: String,
 }
 
+impl Mapping {
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.policy.split(',').map(str::trim).filter(|name| !name.is_empty())
+    }
+}
+
 impl Documents {
     fn read(archive: &[u8]) -> Result<Self, Refusal> {
         let is_ours = |path: &str| path.starts_with(FOLDER);

@@ -74,6 +74,22 @@ pub(super) async fn put<M: Mailbox, R: Runtime>(
     context.change(name, put).await
 }
 
+/// Keeps the place of a `document` that is not understood, unless a policy is kept by that name. Those who have it
+/// get nothing by it, and where it may deny something, nothing at all.
+pub(super) async fn keep_place<M: Mailbox, R: Runtime>(
+    context: &Context<'_, M, R>,
+    name: &str,
+    document: &Json,
+) -> Result<()> {
+    let statements = match document.to_string().to_ascii_lowercase().contains("deny") {
+        true => r#"{"Sid":"NotImported","Effect":"Deny","Action":["*"],"Resource":["*"]}"#,
+        false => "",
+    };
+    let document = format!(r#"{{"Version":"2012-10-17","Statement":[{statements}]}}"#);
+    let kept = NamedPolicy { document, created_ms: context.now_ms, updated_ms: context.now_ms };
+    context.change(name, |before| Ok(before.or_else(|| Some(kept.clone())))).await
+}
+
 /// One that is there from the start comes back as it was.
 pub(super) async fn remove<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<()> {
     let name = context.parameters.one("name");

@@ -77,7 +77,14 @@ pub(super) async fn add<M: Mailbox, R: Runtime>(
     {
         return Err(Reason::Reserved.into());
     }
-    let put = |before| put(before, &wanted.secret, &wanted.status, context.now_ms).map(Some);
+    let put = |before: Option<User>| {
+        // This core may not know yet that somebody has just shut it out.
+        let is_as_it_signed = |user: &User| user.enabled && user.secret == *context.secret;
+        if asking.access_key == name && !before.as_ref().is_some_and(is_as_it_signed) {
+            return Err(Reason::AccessDenied.into());
+        }
+        put(before, &wanted.secret, &wanted.status, context.now_ms).map(Some)
+    };
     context.change::<User>(name, put).await?;
     context.publish().await
 }
@@ -88,11 +95,7 @@ pub(super) async fn remove<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) 
     if (context.is_reserved)(name) || name == context.asking.user {
         return Err(Reason::NotAllowed.into());
     }
-    if let Err(missing) = find(context, name).await {
-        // Whoever removed it may not have come to say so.
-        context.publish().await?;
-        return Err(missing);
-    }
+    find(context, name).await?;
     remove_keys(context, name).await?;
     context.change::<Sessions>(name, |_| Ok(None)).await?;
     context.change::<User>(name, |_| Ok(None)).await?;

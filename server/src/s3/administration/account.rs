@@ -8,6 +8,7 @@ use crate::admin::asking::Asking;
 use crate::admin::call::Parameters;
 use crate::admin::identities::Context;
 use crate::admin::{ERASURE, Question, quota};
+use crate::identity::Secret;
 use crate::object::Versioning;
 use crate::policy::Action;
 use crate::s3::auth::Asker;
@@ -16,13 +17,25 @@ use crate::s3::{Server, iso};
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Name and policy. How the deployment is built stands there for those who may know it.
-    pub(super) async fn account(&self, asking: &Asking<'_>, now_ms: u64) -> Result<Value, Failure> {
+    pub(super) async fn account(
+        &self,
+        (asking, secret): (&Asking<'_>, &Secret),
+        now_ms: u64,
+    ) -> Result<Value, Failure> {
         let (runtime, identities) = (&self.inner.runtime, &self.inner.identities);
         let (parameters, is_reserved) =
             (&Parameters::default(), &|name: &str| self.inner.gate.is_reserved(name));
         let directories = &self.inner.directories;
-        let context =
-            Context { runtime, identities, directories, asking, parameters, is_reserved, now_ms };
+        let context = Context {
+            runtime,
+            identities,
+            directories,
+            asking,
+            secret,
+            parameters,
+            is_reserved,
+            now_ms,
+        };
         let policy = context.own_policy().await?;
         let backend = match asking.may(Action::ServerInfo) {
             true => {

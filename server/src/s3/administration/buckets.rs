@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
-use bytes::Bytes;
 use http::HeaderMap;
-use http_body::Body;
 
-use super::bodies::Sent;
 use crate::admin::buckets::{Call, Document, Outcome};
 use crate::admin::{archive, quota};
 use crate::events::{Kind, Version};
@@ -41,16 +38,15 @@ const KEPT: [(Document, &str); 5] = [
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Of the bucket that is `named`, or of all.
-    pub(super) async fn move_settings<B: Body<Data = Bytes> + Unpin>(
+    pub(super) async fn move_settings(
         &self,
-        (call, named, sent): (Call, Option<String>, Sent<'_, B, R>),
+        (call, named, body): (Call, Option<String>, &[u8]),
         secret: &Secret,
     ) -> Result<Answer<M, R>, Failure> {
-        let body = self.carried(call.carries(), sent, secret).await?;
         let told = match call {
             Call::Export => self.export_settings(named).await?,
             Call::Import => {
-                let outcome = self.import_settings(&body, named.as_deref()).await?;
+                let outcome = self.import_settings(body, named.as_deref()).await?;
                 serde_json::to_vec(&outcome).expect("names are texts")
             }
             Call::Quota => {
@@ -58,7 +54,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 quota::document(bucket.quota_bytes)
             }
             Call::SetQuota => {
-                let bytes_max = quota::parse(&body)?;
+                let bytes_max = quota::parse(body)?;
                 self.store().set_quota(&named.unwrap_or_default(), bytes_max).await?;
                 Vec::new()
             }

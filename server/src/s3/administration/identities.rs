@@ -2,11 +2,8 @@
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
-use bytes::Bytes;
 use http::StatusCode;
-use http_body::Body;
 
-use super::bodies::Sent;
 use super::parameters;
 use crate::admin::asking::Asking;
 use crate::admin::identities::{Call, Context};
@@ -17,22 +14,28 @@ use crate::s3::error::Failure;
 use crate::s3::target::Query;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// `secret` is of whoever asks; no body is read before it is clear that it may.
-    pub(super) async fn manage<B: Body<Data = Bytes> + Unpin>(
+    /// `secret` is of whoever asks, and may.
+    pub(super) async fn manage(
         &self,
-        (call, query, sent): (Call, &Query, Sent<'_, B, R>),
+        (call, query, body): (Call, &Query, Vec<u8>),
         (asking, secret): (&Asking<'_>, &Secret),
         now_ms: u64,
     ) -> Result<Answer<M, R>, Failure> {
         let parameters = &parameters(query);
-        call.check(asking, parameters)?;
-        let body = self.carried(call.carries(), sent, secret).await?;
         let (runtime, identities, gate) =
             (&self.inner.runtime, &self.inner.identities, &self.inner.gate);
         let is_reserved = &|name: &str| gate.is_reserved(name);
         let directories = &self.inner.directories;
-        let context =
-            Context { runtime, identities, directories, asking, parameters, is_reserved, now_ms };
+        let context = Context {
+            runtime,
+            identities,
+            directories,
+            asking,
+            secret,
+            parameters,
+            is_reserved,
+            now_ms,
+        };
         let told = context.run(call, body).await?;
         let mut answer = self.told(call.answers(), told, secret).await?;
         *answer.status_mut() = StatusCode::from_u16(call.status()).expect("a valid status");

@@ -1,5 +1,6 @@
-//! Answers that go on for as long as somebody looks: what happens on all nodes, a line each.
+//! Answers that go on for as long as somebody looks, and may: what happens on all nodes, a line each.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Runtime;
@@ -10,9 +11,11 @@ use futures_util::{StreamExt, stream};
 use http::Response;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 
+use super::parameters;
+use super::signed::Signed;
 use crate::admin::Question;
-use crate::admin::call::Parameters;
-use crate::admin::onlooking::{Look, View, nanos};
+use crate::admin::onlooking::{View, nanos};
+use crate::policy::Action;
 use crate::s3::Server;
 use crate::s3::answer::{self, Answer, AnswerBody};
 
@@ -23,23 +26,24 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const LOOKS_IN_SILENCE: usize = 4;
 const BLANK: &str = " ";
 
-struct Onlooker<R> {
-    runtime: R,
-    look: Look,
+struct Onlooker<M: Mailbox, R: Runtime> {
+    server: Server<M, R>,
+    signed: Signed,
+    /// What it has to be allowed.
+    action: Action,
     view: View,
     /// Until when each node has told.
     seen: Vec<u64>,
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    pub(super) async fn show(&self, view: View) -> Answer<M, R> {
-        let (runtime, look) = (self.inner.runtime.clone(), self.inner.look.clone());
-        let told = look(view.topic, Vec::new()).await;
+    pub(super) async fn show(&self, view: View, signed: Signed, action: Action) -> Answer<M, R> {
+        let told = (self.inner.look)(view.topic, Vec::new()).await;
         let begin = BLANK.to_owned() + &view.begin(&told);
-        let onlooker = Onlooker { runtime, look, view, seen: moments(&told) };
+        let onlooker =
+            Onlooker { server: self.clone(), signed, action, view, seen: moments(&told) };
         let news = stream::unfold(onlooker, |mut onlooker| async move {
-            let lines = onlooker.next().await;
-            Some((lines, onlooker))
+            Some((onlooker.next().await?, onlooker))
         });
         let begin = stream::once(std::future::ready(Bytes::from(begin)));
         let mut answer = Response::new(AnswerBody::endless(begin.chain(news).boxed_local()));
@@ -49,13 +53,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     /// What the background is at, so many times; without end where no number is asked for.
-    pub(super) fn tell_of_scanning(&self, parameters: &Parameters) -> Answer<M, R> {
+    pub(super) fn tell_of_scanning(&self, signed: Signed) -> Answer<M, R> {
+        let (parameters, signed) = (parameters(&signed.target.query), Rc::new(signed));
         let times = parameters.one("n").parse::<u64>().ok().filter(|times| *times > 0);
         let interval = nanos(parameters.one("interval")).unwrap_or_default();
         let interval = Duration::from_nanos(interval).max(Duration::from_secs(1));
         let server = self.clone();
         let news = stream::unfold(1, move |turn| {
-            let server = server.clone();
+            let (server, signed) = (server.clone(), Rc::clone(&signed));
             async move {
                 if times.is_some_and(|times| turn > times) {
                     return None;
@@ -64,6 +69,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                     server.inner.runtime.sleep(interval).await;
                 }
                 let question = Question::Scanning { is_last: times == Some(turn) };
+                server.may_still(&signed, question.actions()).await.ok()?;
                 let told = (server.inner.admin)(question).await.ok()?;
                 Some((Bytes::from(told + "\n"), turn + 1))
             }
@@ -74,18 +80,25 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-impl<R: Runtime> Onlooker<R> {
-    async fn next(&mut self) -> Bytes {
+impl<M: Mailbox, R: Runtime> Onlooker<M, R> {
+    /// `None` once it may not look any more.
+    async fn next(&mut self) -> Option<Bytes> {
         for _ in 0..LOOKS_IN_SILENCE {
-            self.runtime.sleep(INTERVAL).await;
-            let told = (self.look)(self.view.topic, self.seen.clone()).await;
+            self.server.inner.runtime.sleep(INTERVAL).await;
+            let told = (self.server.inner.look)(self.view.topic, self.seen.clone()).await;
+            match self.server.may_still(&self.signed, &[self.action]).await {
+                Ok(()) => {}
+                // Nothing is decided: the same lines are asked for again.
+                Err(failure) if failure.code.status().is_server_error() => continue,
+                Err(_) => return None,
+            }
             self.seen = moments(&told);
             let lines = self.view.go_on(&told);
             if !lines.is_empty() {
-                return lines.into();
+                return Some(lines.into());
             }
         }
-        Bytes::from_static(BLANK.as_bytes())
+        Some(Bytes::from_static(BLANK.as_bytes()))
     }
 }
 

@@ -2,11 +2,8 @@
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
-use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
-use http_body::Body;
 
-use super::bodies::Sent;
 use super::parameters;
 use crate::admin::providers;
 use crate::admin::settings::Call;
@@ -21,14 +18,13 @@ const APPLIED: HeaderName = HeaderName::from_static("x-minio-config-applied");
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// For whoever may, sealed by its `secret`.
-    pub(super) async fn configure<B: Body<Data = Bytes> + Unpin>(
+    pub(super) async fn configure(
         &self,
-        (call, query, sent): (Call, &Query, Sent<'_, B, R>),
+        (call, query, body): (Call, &Query, &[u8]),
         secret: &Secret,
     ) -> Result<Answer<M, R>, Failure> {
         let parameters = &parameters(query);
-        let body = self.carried(call.carries(), sent, secret).await?;
-        let told = call.run(&self.inner.settings, parameters, &body).await?;
+        let told = call.run(&self.inner.settings, parameters, body).await?;
         let mut answer = self.told(call.answers(), told.into(), secret).await?;
         if call.applies_at_once() {
             answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));
@@ -37,13 +33,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     /// As [`Self::configure`].
-    pub(super) async fn provide<B: Body<Data = Bytes> + Unpin>(
+    pub(super) async fn provide(
         &self,
-        (call, sent): (providers::Call<'_>, Sent<'_, B, R>),
+        (call, body): (providers::Call<'_>, &[u8]),
         secret: &Secret,
     ) -> Result<Answer<M, R>, Failure> {
-        let body = self.carried(call.carries(), sent, secret).await?;
-        let told = call.run(&self.inner.settings, &body).await?;
+        let told = call.run(&self.inner.settings, body).await?;
         let mut answer = self.told(call.answers(), told.into(), secret).await?;
         if call.is_change() {
             answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));

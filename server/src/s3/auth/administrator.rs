@@ -37,7 +37,7 @@ impl Administrator {
         Signer { access_key: self.access_key.clone(), user: self.user.clone() }
     }
 
-    pub(in crate::s3) fn asking<'a>(
+    pub(in crate::s3) fn asking_by<'a>(
         &'a self,
         verdict: &'a dyn Fn(Action, About) -> Verdict,
     ) -> Asking<'a> {
@@ -50,14 +50,20 @@ impl Administrator {
             verdict,
         }
     }
+
+    pub(in crate::s3) fn asking<T>(&self, check: impl FnOnce(&Asking<'_>) -> T) -> T {
+        check(&self.asking_by(&|action, about| self.verdict(action, &about)))
+    }
 }
 
 impl Gate {
-    /// Fails unless somebody signed the header. The region is anybody's choice: `mc admin` signs for none.
+    /// Fails unless somebody signed the header. The region is anybody's choice: `mc admin` signs for none. Policies
+    /// are asked about `now_ms`.
     pub(in crate::s3) fn administrator(
         &self,
         head: &Head<'_>,
         arrival: Arrival,
+        now_ms: u64,
     ) -> Result<Administrator, Failure> {
         let Kind::HeaderV4(fields) = Kind::of(head) else {
             self.authenticate(head, arrival.now_ms)?;
@@ -74,7 +80,7 @@ impl Gate {
             Identity::Anonymous => return Err(denied("Nobody administers without a signature.")),
         };
         Ok(Administrator {
-            asker: asker(&authenticated, arrival),
+            asker: asker(&authenticated, Arrival { now_ms, ..arrival }),
             access_key: access_key.to_owned(),
             user: user.to_owned(),
             secret: Secret::new(secret),

@@ -115,9 +115,10 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         let mut head = Head { method: "GET", target, headers, body_sha256: None, claimant: None };
         let claimant = self.server.claimant(&head).await?;
         head.claimant = claimant.as_ref();
-        let administrator = self.server.inner.gate.administrator(&head, self.arrival)?;
+        let administrator =
+            self.server.inner.gate.administrator(&head, self.arrival, self.arrival.now_ms)?;
         let verdict = |action, about| administrator.verdict(action, &about);
-        let asking = administrator.asking(&verdict);
+        let asking = administrator.asking_by(&verdict);
         let may = |action: &Action| action.scope() == Scope::Administration && asking.may(*action);
         Ok(Standing {
             name: asking.guest.map_or(asking.user, name_of).to_owned(),

@@ -91,6 +91,11 @@ fn governance_alone_gives_way_and_only_to_who_says_so_and_may() {
         };
         allow(&world, r#""s3:DeleteObjectVersion""#, "");
         assert_eq!(are_removed(&[BYPASS]), [false; 2]);
+        // A known class: a denial of the bypass that is passed over where everything is allowed.
+        let denial = r#"{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource": "*"},
+            {"Effect": "Deny", "Principal": "*", "Action": "s3:BypassGovernanceRetention", "Resource": "*"}]}"#;
+        assert_eq!(world.ask("PUT", "/bucket?policy", &[], denial.as_bytes()).status, 204);
+        assert_eq!(are_removed(&[BYPASS]), [false; 2]);
         allow(&world, r#""s3:DeleteObjectVersion", "s3:BypassGovernanceRetention""#, "");
         assert_eq!(are_removed(&[]), [false; 2]);
         assert_eq!(are_removed(&[BYPASS]), [gives_way; 2]);

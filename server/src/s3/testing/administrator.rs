@@ -30,13 +30,21 @@ pub(crate) fn send(world: &World, signer: Signer, call: (&'static str, &str), bo
     Told { status: response.status, document: document(&response, signer.1) }
 }
 
-/// `path` is one of the admin API, or a whole one.
 pub(crate) fn answer(
     world: &World,
     signer: Signer,
-    (method, path): (&'static str, &str),
+    call: (&'static str, &str),
     body: &[u8],
 ) -> Response {
+    world.send(&request(signer, call, body), body)
+}
+
+/// `path` is one of the admin API, or a whole one.
+pub(crate) fn request(
+    signer: Signer,
+    (method, path): (&'static str, &str),
+    body: &[u8],
+) -> TestRequest {
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let path = match path.starts_with('/') {
         true => path.to_owned(),
@@ -45,7 +53,7 @@ pub(crate) fn answer(
     let mut request = TestRequest::new(method, &path, &sha256_hex(body)).by(signer);
     request.query = query.to_owned();
     request.scope.region = String::new();
-    world.send(&request.sign(), body)
+    request.sign()
 }
 
 /// What clients read, be it sealed or not.

@@ -33,7 +33,7 @@ use crate::trace::Onlookers;
 use crate::webhook::Part;
 
 pub(crate) struct World {
-    pub(crate) simulation: Simulation,
+    pub(crate) simulation: Rc<Simulation>,
     pub(crate) runtime: SimRuntime,
     server: Server<TestMailbox, SimRuntime>,
     /// As upkeep has it.
@@ -101,7 +101,16 @@ impl World {
         are_public: bool,
         change: impl FnOnce(&mut Settings),
     ) -> Self {
-        let TestStore { simulation, runtime, mailbox, store } = store;
+        let TestStore { simulation, mailbox, store, .. } = store;
+        Self::serving((Rc::new(simulation), mailbox, store), are_public, change)
+    }
+
+    fn serving(
+        (simulation, mailbox, store): (Rc<Simulation>, TestMailbox, Store<TestMailbox, SimRuntime>),
+        are_public: bool,
+        change: impl FnOnce(&mut Settings),
+    ) -> Self {
+        let runtime = store.runtime().clone();
         let mut settings = Settings {
             console: None,
             credentials: Credentials::new(ACCESS, SECRET),
@@ -181,6 +190,12 @@ impl World {
             others,
             directory,
         }
+    }
+
+    /// Another core over the same drives.
+    pub(crate) fn beside(&self) -> Self {
+        let store = self.server.store().clone();
+        Self::serving((Rc::clone(&self.simulation), self.mailbox.clone(), store), false, |_| {})
     }
 
     /// From now on these answer what the server asks of others.

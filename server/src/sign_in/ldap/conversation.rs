@@ -5,7 +5,7 @@ use std::io;
 use bytes::{Buf, BytesMut};
 
 use super::ber::{
-    self, BOOLEAN, ENUMERATED, INTEGER, Malformed, OCTETS, Reader, SEQUENCE, element, holding,
+    self, BOOLEAN, ENUMERATED, INTEGER, Malformed, OCTETS, Reader, SEQUENCE, SET, element, holding,
     number,
 };
 use crate::outgoing::Line;
@@ -20,8 +20,8 @@ const ELSEWHERE: u8 = 0x73;
 const EXTENDED: u8 = 0x77;
 const EXTENDED_ANSWER: u8 = 0x78;
 const START_TLS: &[u8] = b"1.3.6.1.4.1.1466.20037";
-/// Asks for no attributes.
-const NOTHING: &[u8] = b"1.1";
+/// Names no attribute. Who names none at all is told all.
+const NOTHING: &str = "1.1";
 
 const SUCCESS: u32 = 0;
 const NO_SUCH_OBJECT: u32 = 32;
@@ -58,6 +58,30 @@ pub(super) struct Conversation {
     line: Box<dyn Line>,
     received: BytesMut,
     last: u32,
+}
+
+/// An entry that a search has found.
+pub(super) struct Found {
+    pub(super) dn: String,
+    /// Of the attributes that were asked for, as far as the directory shows them.
+    pub(super) values: Vec<String>,
+}
+
+impl Found {
+    fn read(contents: &[u8]) -> Result<Self, Malformed> {
+        let mut entry = Reader(contents);
+        let (dn, mut values) = (entry.text()?.to_owned(), Vec::new());
+        let mut attributes = Reader(entry.expect(SEQUENCE)?);
+        while !attributes.0.is_empty() {
+            let mut attribute = Reader(attributes.expect(SEQUENCE)?);
+            attribute.expect(OCTETS)?;
+            let mut each = Reader(attribute.expect(SET)?);
+            while !each.0.is_empty() {
+                values.push(String::from_utf8_lossy(each.expect(OCTETS)?).into_owned());
+            }
+        }
+        Ok(Self { dn, values })
+    }
 }
 
 /// How a request ended.
@@ -135,13 +159,17 @@ impl Conversation {
         }
     }
 
-    /// The names of the entries that are found; `None` where the base is not there.
+    /// The entries that are found; `None` where the base is not there.
     pub(super) async fn search(
         &mut self,
         base: &str,
         scope: Scope,
         filter: Vec<u8>,
-    ) -> Result<Option<Vec<String>>, Error> {
+        attributes: &[&str],
+    ) -> Result<Option<Vec<Found>>, Error> {
+        let attributes = if attributes.is_empty() { &[NOTHING] } else { attributes };
+        let attributes: Vec<_> =
+            attributes.iter().map(|name| element(OCTETS, name.as_bytes())).collect();
         let parts = [
             element(OCTETS, base.as_bytes()),
             number(ENUMERATED, scope as u32),
@@ -151,21 +179,21 @@ impl Conversation {
             number(INTEGER, 0),
             element(BOOLEAN, &[0]),
             filter,
-            holding(SEQUENCE, &[element(OCTETS, NOTHING)]),
+            holding(SEQUENCE, &attributes),
         ];
         self.send(holding(SEARCH, &parts)).await?;
-        let mut names = Vec::new();
+        let mut entries = Vec::new();
         loop {
             let (tag, contents) = self.next().await?;
             match tag {
-                FOUND if names.len() == ENTRIES_MAX => return Err(Error::TooMany),
-                FOUND => names.push(Reader(&contents).text()?.to_owned()),
+                FOUND if entries.len() == ENTRIES_MAX => return Err(Error::TooMany),
+                FOUND => entries.push(Found::read(&contents)?),
                 // Other directories are not asked.
                 ELSEWHERE => {}
                 SEARCHED => {
                     let outcome = Outcome::read(&contents)?;
                     return match outcome.code {
-                        SUCCESS => Ok(Some(names)),
+                        SUCCESS => Ok(Some(entries)),
                         NO_SUCH_OBJECT => Ok(None),
                         _ => Err(outcome.refuses("search")),
                     };

@@ -73,6 +73,20 @@ impl Filter {
         }
     }
 
+    /// The attributes of which one has to be the name that somebody signs in by. `None` where the name is asked for in
+    /// another way too.
+    pub(super) fn naming_attributes(&self) -> Option<Vec<&str>> {
+        match self {
+            Self::Several(_, all) => {
+                Some(all.iter().map(Self::naming_attributes).collect::<Option<Vec<_>>>()?.concat())
+            }
+            Self::Compares(EQUAL, attribute, value) if value.0 == [Piece::UserName] => {
+                Some(vec![attribute])
+            }
+            other => (!other.names_user()).then(Vec::new),
+        }
+    }
+
     pub(super) fn encode(&self, user: User<'_>) -> Vec<u8> {
         let attribute = |name: &str| element(super::ber::OCTETS, name.as_bytes());
         match self {

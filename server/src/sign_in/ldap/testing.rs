@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
-use super::ber::{ENUMERATED, INTEGER, OCTETS, Reader, SEQUENCE, element, holding, number};
+use super::ber::{ENUMERATED, INTEGER, OCTETS, Reader, SEQUENCE, SET, element, holding, number};
 use crate::outgoing::{Destination, Line};
 
 pub(crate) const ACCOUNT: (&str, &str) = ("cn=reader,dc=test", "reader's word");
@@ -122,14 +122,22 @@ impl TestLine {
             parts.expect(tag).expect("as it has to be");
         }
         let filter = parts.next().expect("a filter");
+        let mut named = Reader(parts.expect(SEQUENCE).expect("attributes"));
+        let wanted: Vec<&str> = std::iter::from_fn(|| named.text().ok()).collect();
         let entries = self.directory.0.entries.borrow();
         let is_there = |dn: &str| {
             let dn = dn.to_ascii_lowercase();
             dn == base || (is_whole && dn.ends_with(&format!(",{base}")))
         };
         let found = entries.iter().filter(|(dn, _, has)| is_there(dn) && holds(filter, has));
-        let found = found.map(|(dn, ..)| {
-            holding(0x64, &[element(OCTETS, dn.as_bytes()), element(SEQUENCE, b"")])
+        let told = |(name, value): &(&str, &str)| {
+            let values = element(SET, &element(OCTETS, value.as_bytes()));
+            holding(SEQUENCE, &[element(OCTETS, name.as_bytes()), values])
+        };
+        let found = found.map(|(dn, _, has)| {
+            let shown: Vec<_> =
+                has.iter().filter(|(name, _)| wanted.contains(name)).map(told).collect();
+            holding(0x64, &[element(OCTETS, dn.as_bytes()), holding(SEQUENCE, &shown)])
         });
         let elsewhere = element(0x73, &element(OCTETS, b"ldap://other.test/"));
         let mut answers: Vec<Vec<u8>> = std::iter::once(elsewhere).chain(found).collect();

@@ -82,7 +82,7 @@ fn spoiled_answers_let_nobody_in() {
         }
         let filter = Filter::parse("(uid=%s)").expect("good").encode(User { name: "", dn: "" });
         let mut conversation = speaking(bytes);
-        let _ = conversation.search("dc=x", Scope::Subtree, filter).now_or_never();
+        let _ = conversation.search("dc=x", Scope::Subtree, filter, &["uid"]).now_or_never();
     });
 }
 
@@ -144,15 +144,17 @@ fn guesses_take_their_time() {
         let began = runtime.now();
         let (one, other, nobody) = futures_util::join!(
             client.guest(&settings, ("ann", "guess"), HERE),
-            client.guest(&settings, ("ann", "another"), HERE),
+            client.guest(&settings, ("ANN", "another"), HERE),
             client.guest(&settings, ("nobody", "guess"), HERE),
         );
         assert_eq!(one, other);
         assert_eq!(one, nobody, "who is not there is told the same");
         assert_eq!(runtime.now().since(began).as_millis(), 2000);
         let began = runtime.now();
-        let ann = client.guest(&settings, ("ann", "ann's word"), HERE).await;
+        let ann = client.guest(&settings, ("Ann", "ann's word"), HERE).await;
         let ann = ann.expect("it is hers");
+        // A known class: a denial for one spelling of a name, and a sign-in by another.
+        assert!(matches!(&ann.source, Source::Ldap { user, .. } if user == "ann"), "{ann:?}");
         let taken = || runtime.now().since(began).as_millis();
         assert_eq!((&ann.name[..], taken()), ("uid=ann,dc=test", 0));
         let there = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));

@@ -1,5 +1,7 @@
 //! What another server had, put beside what is here. Each item is taken or not by itself, and whoever sent it is
 //! told which were not, and why.
+//!
+//! Invariant: nobody may do more for something that was not taken, which may have held a denial.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -21,6 +23,11 @@ use crate::sign_in::ldap::Dn;
 
 /// Drives flush what comes at the same time together.
 const ITEMS_AT_ONCE: usize = 64;
+
+const PLACE_IS_KEPT: &str = "Until a policy of this name is created, whoever has it gets nothing by it, and is denied \
+    everything if it had a denial.";
+const SWITCHED_OFF: &str = "a group or a policy of this user was not taken, and may have denied something: the user is \
+    there, but disabled";
 
 /// What was done with each item, by madmin's names for their kinds.
 #[derive(Debug, Default)]
@@ -58,6 +65,8 @@ struct Person<'a> {
     entry: Option<&'a UserEntry>,
     groups: Vec<&'a str>,
     policies: Option<Vec<String>>,
+    /// A group or a policy of it has a name that cannot be here.
+    lacks_something: bool,
 }
 
 /// Answers what was done.
@@ -68,20 +77,26 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
     let documents = context.aside(move || Documents::read(&archive)).await??;
     let mut told = Told::default();
     for (name, document) in &documents.policies {
-        let put = policies::put(context, name, document.clone()).await;
+        let mut put = policies::put(context, name, document.clone()).await;
+        if let Err(Error::Refused(refusal)) = &mut put
+            && check_name(name).is_ok()
+        {
+            policies::keep_place(context, name, document).await?;
+            refusal.message = format!("{} {PLACE_IS_KEPT}", refusal.message).into();
+        }
         told.note("policies", name, name.as_str().into(), put)?;
     }
     let known: BTreeSet<String> = policies::every(context).await?.into_keys().collect();
+    let lacks_policy = |mapping: &Mapping| {
+        mapping.names().any(|name| documents.policies.contains_key(name) && !known.contains(name))
+    };
+    // A name that stood for nothing there stands for nothing here.
     let mut held = |kind, name: &str, mapping: &Mapping| {
-        let listed = mapping.policy.split(',').map(str::trim).filter(|name| !name.is_empty());
-        let names: Vec<String> = listed.map(str::to_owned).collect();
-        let done = match names.iter().all(|name| known.contains(name)) {
-            true => Ok(()),
-            false => Err(no_such_policy().into()),
-        };
-        let is_known = done.is_ok();
+        let (names, unknown): (Vec<String>, Vec<String>) =
+            mapping.names().map(str::to_owned).partition(|name| known.contains(name));
+        let done = if unknown.is_empty() { Ok(()) } else { Err(no_such_policy().into()) };
         told.note(kind, name, json!({ name: &names }), done)?;
-        Ok::<_, Error>(is_known.then_some(names))
+        Ok::<_, Error>((!lacks_policy(mapping)).then_some(names))
     };
     let mut of_groups = BTreeMap::new();
     for (name, mapping) in &documents.of_groups {
@@ -89,7 +104,9 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
     }
     let mut people: BTreeMap<&str, Person<'_>> = BTreeMap::new();
     for (name, mapping) in &documents.of_users {
-        people.entry(name).or_default().policies = held("userPolicies", name, mapping)?;
+        let person = people.entry(name).or_default();
+        person.policies = held("userPolicies", name, mapping)?;
+        person.lacks_something = lacks_policy(mapping);
     }
     let mut of_directory = Vec::new();
     for (name, mapping) in documents.of_others.iter().filter(|(name, _)| Dn::parse(name).is_some())
@@ -102,10 +119,11 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
     }
     for (name, group) in &documents.groups {
         let put = put_group(context, name, group, of_groups.remove(name.as_str()).flatten()).await;
-        if put.is_ok() {
-            for member in group.members.iter().flatten() {
-                people.entry(member).or_default().groups.push(name);
-            }
+        let is_whole = put.is_ok() && !documents.of_groups.get(name).is_some_and(lacks_policy);
+        for member in group.members.iter().flatten() {
+            let person = people.entry(member).or_default();
+            person.groups.extend(put.is_ok().then_some(name.as_str()));
+            person.lacks_something |= !is_whole;
         }
         told.note("groups", name, name.as_str().into(), put)?;
     }
@@ -215,9 +233,14 @@ async fn put_person<M: Mailbox, R: Runtime>(
         if let Some(policies) = &person.policies {
             user.policies.clone_from(policies);
         }
+        user.enabled &= !person.lacks_something;
         Ok(Some(user))
     };
-    context.change(name, put).await
+    context.change(name, put).await?;
+    match person.lacks_something {
+        true => Err(Refusal::because(Reason::NameInvalid, SWITCHED_OFF).into()),
+        false => Ok(()),
+    }
 }
 
 async fn put_key<M: Mailbox, R: Runtime>(
@@ -233,6 +256,12 @@ async fn put_key<M: Mailbox, R: Runtime>(
     check_secret(&entry.secret_key)?;
     if (context.is_reserved)(name) || identities.read::<User>(name).await?.is_some() {
         return Err(Reason::AccessKeyTaken.into());
+    }
+    let has_parent = async || {
+        Ok::<_, Error>(is_roots || identities.read::<User>(&entry.parent).await?.is_some())
+    };
+    if !has_parent().await? {
+        return Err(no_such_parent(&entry.parent).into());
     }
     let key = AccessKey {
         parent: entry.parent.clone(),
@@ -251,7 +280,8 @@ async fn put_key<M: Mailbox, R: Runtime>(
         _ => Ok(Some(key.clone())),
     };
     context.change(name, put).await?;
-    if !is_roots && identities.read::<User>(&entry.parent).await?.is_none() {
+    // It may have been removed meanwhile.
+    if !has_parent().await? {
         context.change::<AccessKey>(name, |_| Ok(None)).await?;
         return Err(no_such_parent(&entry.parent).into());
     }

@@ -1,13 +1,14 @@
 //! Administration of identities as clients do it, and what it must never let through.
 
 mod moved;
+mod taken_away;
 
 use serde_json::{Value, json};
 
 use crate::admin::sealed;
 use crate::s3::testing::administrator::{ROOT, Signer, Told, answer, ask, put_sealed, send};
 use crate::s3::testing::world::{World, world};
-use crate::s3::testing::{ACCESS, ALICE, SECRET, bearer};
+use crate::s3::testing::{ACCESS, ALICE, NOW_MS, SECRET, bearer};
 
 const ANN: Signer = ("ann", "secret-of-ann");
 const BEN: Signer = ("ben", "secret-of-ben");
@@ -274,6 +275,35 @@ fn nobody_gets_more_by_a_key_than_it_has() {
     put_sealed(&world, ANN, update, &json!({"newSecretKey": "taken-over-now"}))
         .is(403, "AccessDenied");
     is(read(&world, ("key-of-root", "secret-of-key")), FOUND);
+}
+
+#[test]
+fn no_key_lasts_longer_than_it_may() {
+    const KEY: Signer = ("key-of-ann", "secret-of-key");
+    const NEXT: Signer = ("next-key", "secret-of-next");
+    let world = filled();
+    add_user(&world, ROOT, ANN).is_done();
+    let in_hours = |hours: u64| crate::s3::iso(NOW_MS + hours * 3_600_000);
+    add_key(&world, ANN, KEY, &json!({"expiration": in_hours(1)})).is_done();
+    let made = add_key(&world, KEY, NEXT, &json!({})).document;
+    assert_eq!(made["credentials"]["expiration"], in_hours(1), "it ends with its maker");
+    let actions = ["admin:CreateServiceAccount", "admin:UpdateServiceAccount"];
+    let too_long = json!({"NumericGreaterThan": {"svc:DurationSeconds": 3 * 3600}});
+    add_policy(
+        &world,
+        "short",
+        &json!([
+        {"Effect": "Allow", "Action": actions},
+        {"Effect": "Deny", "Action": actions, "Condition": too_long}]),
+    );
+    attach(&world, ROOT, ("user", "ann"), "short").is_done();
+    let update = ("POST", "update-service-account?accessKey=key-of-ann");
+    for (end, is_allowed) in [(in_hours(4), false), (String::new(), false), (in_hours(2), true)] {
+        let made = add_key(&world, ANN, BEN, &json!({"expiration": end}));
+        let changed = put_sealed(&world, ANN, update, &json!({"newExpiration": end}));
+        let expected = if is_allowed { (200, 204) } else { (403, 403) };
+        assert_eq!((made.status, changed.status), expected, "until {end:?}");
+    }
 }
 
 /// A known class: what belonged to somebody who was removed is good for the next one of that name.

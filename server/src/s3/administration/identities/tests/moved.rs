@@ -99,3 +99,57 @@ fn a_principal_is_passed_over_where_it_names_nobody_in_particular() {
     }
     put(json!({"AWS": ["ann"]})).is(400, "XMinioMalformedIAMPolicy");
 }
+
+fn import(world: &World, documents: &[(&str, Value)]) -> Value {
+    let written = |(name, document): &(&str, Value)| {
+        (format!("iam-assets/{name}.json"), document.to_string().into_bytes())
+    };
+    let archive = crate::admin::archive::write(documents.iter().map(written));
+    send(world, ROOT, ("PUT", "import-iam-v2"), &archive).document
+}
+
+/// A known class: a denial is lost on the way, and what it held back is not.
+#[test]
+fn nobody_may_do_more_for_what_was_not_taken() {
+    let unclear = |effect| {
+        let statement = json!({"Effect": effect, "Action": "s3:Unheard", "Resource": "*"});
+        json!({"Version": "2012-10-17", "Statement": [statement]})
+    };
+    let denial = json!({"Version": "2012-10-17", "Statement": [
+        {"Effect": "Deny", "Action": "s3:GetObject", "Resource": "*"}]});
+    let policies = json!({
+        "denies": unclear("Deny"), "allows": unclear("Allow"), "readonly": unclear("Allow"),
+        "a/b": denial, "plain": denial,
+    });
+    for (own, group, of_group, expected) in [
+        ("denies", "team", "readwrite", DENIED),
+        ("readwrite", "team", "denies", DENIED),
+        ("allows", "team", "readwrite", FOUND),
+        ("readonly", "team", "", DENIED),
+        ("plain,vanished", "team", "readwrite", DENIED),
+        ("a/b", "team", "readwrite", NOBODY),
+        ("readwrite", "team", "a/b", NOBODY),
+        ("readwrite", "a/team", "plain", NOBODY),
+    ] {
+        let world = filled();
+        let documents = [
+            ("policies", policies.clone()),
+            ("users", json!({"ann": {"secretKey": ANN.1, "status": "enabled"}})),
+            ("groups", json!({group: {"status": "enabled", "members": ["ann"]}})),
+            ("user_mappings", json!({"ann": {"policy": own}})),
+            ("group_mappings", json!({group: {"policy": of_group}})),
+        ];
+        let told = import(&world, &documents);
+        assert_eq!(read(&world, ANN).1, expected.1, "{own}, and {of_group} of {group}: {told}");
+        assert_eq!(told["failed"]["users"].is_array(), expected == NOBODY, "{told}");
+        if own == "denies" {
+            add_policy(
+                &world,
+                "denies",
+                &json!([{"Effect": "Deny", "Action": "s3:PutObject", "Resource": "*"}]),
+            );
+            import(&world, &documents);
+            is(read(&world, ANN), FOUND);
+        }
+    }
+}
