@@ -50,6 +50,13 @@ struct Segment {
     draining: bool,
 }
 
+impl Segment {
+    fn is_sparse(&self, live: BlockCount) -> bool {
+        let taken = self.open || self.spoiled || self.draining;
+        !taken && (1..live.bytes()).contains(&self.live_bytes)
+    }
+}
+
 /// What came of asking for room.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Room<T> {
@@ -229,22 +236,23 @@ impl Segments {
         self.partial.remove(&index);
     }
 
-    /// Whether there is a segment that is mostly dead.
-    pub fn has_sparse(&self) -> bool {
-        self.table.iter().any(|segment| self.is_sparse(segment))
+    /// Whether there is a segment in which less than `live` lives, and something.
+    pub fn has_sparse(&self, live: BlockCount) -> bool {
+        self.table.iter().any(|segment| segment.is_sparse(live))
     }
 
-    /// Takes the segments in which least lives, `count` at most, out of those that are filled; none in which
+    /// Takes those of them in which least lives, `count` at most, out of those that are filled; none in which
     /// something `stays`.
     pub fn drain_sparse(
         &mut self,
+        live: BlockCount,
         count: usize,
         stays: impl Iterator<Item = Extent>,
     ) -> Vec<Extent> {
         let held: BTreeSet<usize> =
             stays.filter_map(|extent| self.segment_of(extent.start)).collect();
         let mut sparse: Vec<usize> =
-            (0..self.table.len()).filter(|&index| self.is_sparse(&self.table[index])).collect();
+            (0..self.table.len()).filter(|&index| self.table[index].is_sparse(live)).collect();
         sparse.retain(|index| !held.contains(index));
         sparse.sort_by_key(|&index| self.table[index].live_bytes);
         sparse.truncate(count);
@@ -262,11 +270,6 @@ impl Segments {
             self.table[index].draining = false;
             self.note_partial(index);
         }
-    }
-
-    fn is_sparse(&self, segment: &Segment) -> bool {
-        let taken = segment.open || segment.spoiled || segment.draining;
-        !taken && segment.live_bytes > 0 && segment.live_bytes * 2 < self.length.bytes()
     }
 
     /// Segments that nothing uses, those that growth can reach included.

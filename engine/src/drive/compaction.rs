@@ -1,5 +1,6 @@
 //! Compaction: what lives in mostly dead segments moves together, so that they become empty. The index says
 //! what stands in each, and less than half of it lives: so it costs less than it frees, however large the drive is.
+//! Only a drive that refuses new objects, or soon would, pays more for room: up to three times.
 //!
 //! Payload is copied with its checksums verified, flushed, and then journaled at its new place; the
 //! old one is given up when that is durable. What changed hands meanwhile stays as it is. Payload
@@ -22,7 +23,7 @@ use crate::seam::{Runtime, Storage, WriteSync};
 use crate::tree::Table;
 use crate::tree::scan::Scan;
 use crate::turns;
-use crate::units::{BLOCK_BYTES, PayloadId};
+use crate::units::{BLOCK_BYTES, BlockCount, PayloadId};
 
 /// Segments that one round empties, at most.
 const SEGMENTS_AT_ONCE: usize = 4;
@@ -35,12 +36,23 @@ const SOON_LOOKED_AT: usize = 1024;
 const COPY_BYTES: u64 = 8 << 20;
 /// Compaction begins when fewer than one segment of so many is empty.
 const WANTED_EMPTY: usize = 4;
+/// A drive is nearly full with less than this part of it left for new objects.
+const NEARLY_FULL: u64 = 32;
 
 /// A copy of a payload that nothing points to yet.
 struct Copied {
     payload: PayloadId,
     from: Stored,
     to: Stored,
+}
+
+impl State {
+    /// A segment is emptied if less than this lives in it.
+    fn worth_moving(&self) -> BlockCount {
+        let wanted = self.put_reserve().0 + self.segments.capacity().0 / NEARLY_FULL;
+        let quarters = if self.segments.free().0 < wanted { 3 } else { 2 };
+        BlockCount(self.segments.segment_length().0 * quarters / 4)
+    }
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
@@ -82,16 +94,19 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     fn is_short(&self) -> bool {
-        let segments = &self.state.borrow().segments;
+        let state = self.state.borrow();
+        let segments = &state.segments;
         let total = (segments.capacity().0 / segments.segment_length().0) as usize;
-        segments.empty_count() * WANTED_EMPTY < total && segments.has_sparse()
+        segments.empty_count() * WANTED_EMPTY < total && segments.has_sparse(state.worth_moving())
     }
 
     /// Empties the segments in which least is alive.
     async fn compact_round(self: &Rc<Self>) -> Result<()> {
         let draining = {
+            let live = self.state.borrow().worth_moving();
             let State { segments, former, .. } = &mut *self.state.borrow_mut();
             segments.drain_sparse(
+                live,
                 SEGMENTS_AT_ONCE,
                 former.iter().flat_map(|former| former.manifest.pages()),
             )
@@ -106,8 +121,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     async fn drain(self: &Rc<Self>, draining: &[Extent]) -> Result<()> {
         for segment in draining {
             self.move_payloads(*segment).await?;
+            // It is the room for what the next one has.
+            self.durable(self.journal.last()).await?;
         }
-        self.durable(self.journal.last()).await?;
         let is_drained = |extent: Extent| draining.iter().any(|it| it.contains(extent.start));
         let mut pieces = self.state.borrow().pieces();
         pieces.retain(|piece| is_drained(piece.extent()));

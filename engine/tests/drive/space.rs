@@ -195,6 +195,36 @@ fn compaction_empties_what_is_mostly_dead() {
     });
 }
 
+#[test]
+fn a_full_drive_takes_objects_again_when_a_third_of_each_segment_is_dead() {
+    let disk = formatted_disk(23);
+    with_drive(&disk, 1, |drive, runtime| async move {
+        let fits = async |id| {
+            let reply = stage_run(&drive, PayloadId(id), &key("k"), OperationId(id), 1).await;
+            matches!(reply, Reply::Done)
+        };
+        let mut count = 0;
+        while fits(count + 1).await {
+            count += 1;
+        }
+        for id in (1..=count).step_by(3) {
+            drive.handle(Request::Discard { payload: PayloadId(id) }).await;
+        }
+        // Who is refused tries again, and nobody asks for a compaction.
+        let mut more = 0;
+        for id in count + 1..2 * count {
+            match fits(id).await {
+                true => more += 1,
+                false => runtime.sleep(Duration::from_secs(1)).await,
+            }
+        }
+        assert!(more >= count / 4, "{more} fit after a third of {count} went");
+        for id in (1..=count).filter(|id| id % 3 != 1) {
+            check_run(&drive, PayloadId(id), 1).await;
+        }
+    });
+}
+
 async fn empty_segments(drive: &Rc<SimDrive>) -> u64 {
     let Reply::Status(status) = drive.handle(Request::Status).await else { panic!("a status") };
     status.free_bytes / (SEGMENT_BLOCKS * BLOCK_BYTES as u64)
