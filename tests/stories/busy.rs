@@ -18,8 +18,8 @@ use futures_util::future::join_all;
 
 const DRIVES: usize = 4;
 const SECOND: Duration = Duration::from_secs(1);
-/// So many that several pages tell of them.
-const PARTS: u32 = 5_000;
+/// As many as an object can have.
+const PARTS: u32 = 10_000;
 
 type Drives = Vec<Option<Rc<Drive<SimRuntime, SimStorage>>>>;
 

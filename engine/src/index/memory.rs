@@ -17,6 +17,7 @@ use crate::tree::cache::Lent;
 use crate::tree::memtable::Memtable;
 use crate::tree::page::BODY_BYTES;
 use crate::tree::piece::Shape;
+use crate::tree::scan::ROWS_AT_ONCE;
 use crate::tree::{Lack, Row, Table};
 use crate::units::{BLOCK_BYTES, Key, PayloadId};
 
@@ -194,6 +195,11 @@ impl Index {
     /// Whether nothing more should change before a checkpoint.
     pub fn is_overfull(&self) -> bool {
         self.changed_bytes() > self.changed_bytes_due() / 2 * 5
+    }
+
+    /// Of one go of a scan. Where there is hardly any memory, a few rows that are gone make a gap, and a leap.
+    pub fn rows_at_once(&self) -> usize {
+        (self.memory_limit / BLOCK_BYTES as u64).clamp(2, ROWS_AT_ONCE as u64) as usize
     }
 
     /// A piece is made in memory. Where there is hardly any, a few keys make a tree with all that one can have.

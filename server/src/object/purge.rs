@@ -26,8 +26,11 @@ use spent::Spent;
 
 const SPACES: [Keyspace; 5] =
     [Keyspace::System, Keyspace::Objects, Keyspace::Uploads, Keyspace::Parts, Keyspace::Versions];
-/// Keys of a keyspace that one round notes, at eight bytes each; and those that it looks at only to find that they stay.
-const NOTED_MAX: usize = 1 << 20;
+/// One round notes a key of each keyspace for so many bytes of payload that its core may be writing. Notes have eight bytes
+/// and are kept for two rounds, so that all of them take less memory than that payload.
+const BYTES_FOR_NOTE: u64 = 128;
+const NOTED_MAX: u64 = 1 << 20;
+/// Keys of a keyspace that one round looks at only to find that they stay.
 const KEPT_MAX: usize = 1 << 16;
 /// Keys that are looked up at the same time.
 const IN_FLIGHT: usize = 32;
@@ -119,9 +122,9 @@ impl<M: Mailbox, R: Runtime> Purge<M, R> {
         }
         let mut noted =
             Noted { generation, last: after.clone(), after: after.clone(), hashes: Vec::new() };
+        let most = (self.store.writing().limit_bytes() / BYTES_FOR_NOTE).min(NOTED_MAX) as usize;
         let (mut next, mut kept) = (Some(after), 0);
-        while let Some(after) = next.take_if(|_| noted.hashes.len() < NOTED_MAX && kept < KEPT_MAX)
-        {
+        while let Some(after) = next.take_if(|_| noted.hashes.len() < most && kept < KEPT_MAX) {
             let mut page = self.store.spent_page(self.set, generation, &after).await?;
             page.keys.retain(|spent| !self.noted.iter().any(|noted| self.is_among(noted, spent)));
             let count = page.keys.len();
@@ -137,9 +140,10 @@ impl<M: Mailbox, R: Runtime> Purge<M, R> {
         let count = noted.hashes.len();
         if count > 0 {
             noted.hashes.sort_unstable();
+            noted.hashes.shrink_to_fit();
             self.noted.push(noted);
         }
-        Ok(count >= NOTED_MAX)
+        Ok(count >= most)
     }
 
     /// Purges what was noted long enough ago. Answers how many keys that were.

@@ -93,6 +93,10 @@ impl Admission {
         !self.state.borrow().line.is_empty()
     }
 
+    pub(in crate::object) fn limit_bytes(&self) -> u64 {
+        self.state.borrow().limit_bytes
+    }
+
     pub(in crate::object) fn admitted_bytes(&self) -> u64 {
         self.state.borrow().admitted_bytes
     }

@@ -202,7 +202,7 @@ impl Crowd {
         })
     }
 
-    /// Waits until drives have as few keys as they had, but not for longer than `limit`. Says how that ended.
+    /// Waits until drives have as few keys as they had, and says how fast that went. Fails after `limit`.
     pub(super) fn await_purge(&self, keys_before: f64, limit: Duration) -> Result<String> {
         let (begun, mut told) = (Instant::now(), Instant::now());
         // The last look at which no key had gone: until then the purge has waited for its round.
@@ -218,9 +218,7 @@ impl Crowd {
                 (most, most_at) = (left, Instant::now());
             }
             let state = format!("{left} keys not purged after {seconds} s");
-            if begun.elapsed() >= limit {
-                return Ok(state);
-            }
+            ensure!(begun.elapsed() < limit, "{state}");
             if told.elapsed() >= PROGRESS_EVERY {
                 told = Instant::now();
                 println!("  {state}");

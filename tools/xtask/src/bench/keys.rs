@@ -44,12 +44,13 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
     }
     println!("\ndeleting all of them");
     table += &row(count, "DELETE of 1,000", &crowd.delete(count)?);
-    let purged = crowd.await_purge(keys_before, Duration::from_secs(options.purge_seconds))?;
+    let purged = crowd.await_purge(keys_before, Duration::from_secs(options.purge_seconds));
     println!("\n{table}");
     println!(
         "| | keys on drives | used, MiB | resident, MiB | listing, ms |\n|---|---:|---:|---:|---:|"
     );
-    println!("{at_first}\n{}\n", when_empty(&crowd, &format!("deleted, {purged}"))?);
+    println!("{at_first}\n{}\n", when_empty(&crowd, "deleted")?);
+    verdict.check("the purge", purged);
     verdict.check("memory, deleting", memory(&crowd));
     verdict.check("all answers", crowd.check());
     Ok(verdict)

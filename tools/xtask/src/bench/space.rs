@@ -62,7 +62,9 @@ fn measure(
     let taken = each(stop_and_inspect(&mut crowd, program)?);
     crowd.start_again()?;
     crowd.delete(count)?;
-    let purged = crowd.await_purge(keys_before, Duration::from_secs(options.purge_seconds))?;
+    // The first release, which is measured too, purges nothing.
+    let purged = crowd.await_purge(keys_before, Duration::from_secs(options.purge_seconds));
+    let purged = purged.unwrap_or_else(|error| error.to_string());
     let left = each(what_stays(&mut crowd, program)?);
     let ideal = 2 * bytes;
     let times = if ideal == 0 { String::new() } else { format!("{:.2}", taken / ideal as f64) };
