@@ -357,7 +357,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
             self.fail(Error::Unavailable { reason: "writing the journal failed" });
             self.ring.borrow_mut().writing = false;
         });
-        while let Some((at, buffer, last)) = self.compose() {
+        while let Some((at, buffer, last)) = self.next_batch().await {
             let result = self.storage.write(at, buffer, WriteSync::Durable).await;
             if let Err(error) = result {
                 self.fail(as_flush_failure(error));
@@ -369,6 +369,14 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         }
         unfinished.done();
         self.start_idle_timer();
+    }
+
+    /// What the core still has in hand goes into the same write.
+    async fn next_batch(&self) -> Option<(BlockIndex, Buffer, u64)> {
+        if !self.ring.borrow().waiting.is_empty() {
+            self.runtime.lull().await;
+        }
+        self.compose()
     }
 
     /// Takes as many waiting mutations as fit one batch.

@@ -24,6 +24,7 @@ mod aside;
 pub mod cores;
 mod doorbell;
 pub mod limits;
+mod lull;
 pub mod net;
 pub mod post;
 mod ring;
@@ -101,6 +102,10 @@ impl Clock for GlommioRuntime {
         } else {
             glommio::timer::sleep(duration.min(SLEEP_MAX)).await;
         }
+    }
+
+    async fn lull(&self) {
+        self.core.lulls.next().await;
     }
 }
 

@@ -37,6 +37,11 @@ pub trait Clock {
     fn now(&self) -> Moment;
     fn wall(&self) -> WallMs;
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
+
+    /// Resolves when the core has nothing else to do, or soon all the same. Where work takes no time, that is at once.
+    fn lull(&self) -> impl Future<Output = ()> {
+        std::future::ready(())
+    }
 }
 
 pub trait Random {

@@ -84,10 +84,11 @@ impl<T: Member> Subset<T> {
     /// The members in ascending order.
     pub fn iter(self) -> impl Iterator<Item = T> + Clone {
         let mut left = self.0;
-        std::iter::from_fn(move || {
+        // Counted, so that what is collected from it is allocated once.
+        (0..self.len()).map(move |_| {
             let position = left.trailing_zeros() as usize;
-            left &= left.checked_sub(1)?;
-            Some(T::at(position))
+            left &= left - 1;
+            T::at(position)
         })
     }
 }

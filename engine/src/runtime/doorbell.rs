@@ -17,11 +17,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::task::Waker;
 
-use futures_util::future::select;
+use futures_util::future::{join, select};
 use glommio::io::BufferedFile;
 
 use super::Generator;
 use super::cores::CoreId;
+use super::lull::Lulls;
 use super::ring::Rings;
 use super::tasks::{Tasks, panic_text};
 use crate::buffer::Arena;
@@ -150,6 +151,7 @@ pub(super) struct Core {
     pub(super) cpu: usize,
     pub(super) signal: Arc<Signal>,
     pub(super) rings: Rings,
+    pub(super) lulls: Lulls,
     pub(super) arena: Arena,
     pub(super) random: Generator,
     pub(super) tasks: Tasks,
@@ -175,6 +177,7 @@ impl Core {
             cpu,
             signal,
             rings: Rings::default(),
+            lulls: Lulls::default(),
             arena,
             random: Generator::from_kernel()?,
             tasks: Tasks::default(),
@@ -201,6 +204,7 @@ impl Core {
 
     /// Looks at everything that may have rung the bell.
     fn answer(&self) {
+        self.lulls.note_answer();
         self.signal.rung.swap(false, Ordering::SeqCst);
         self.signal.asked.store(false, Ordering::SeqCst);
         self.rings.turn();
@@ -241,7 +245,10 @@ impl Door {
         let bell = glommio::spawn_local(async move {
             select(
                 pin!(answer_until_stopped(&at_bell, &file)),
-                pin!(at_bell.rings.keep_submitting()),
+                pin!(join(
+                    at_bell.rings.keep_submitting(),
+                    at_bell.lulls.keep_watching(&at_bell.signal)
+                )),
             )
             .await;
             if let Err(error) = file.close().await {

@@ -1,0 +1,87 @@
+//! Waiting until a core has nothing else to do.
+//!
+//! A write to a drive costs about the same whatever it holds, most of it in waking the drive's thread twice. While the
+//! core has requests in hand that will add to it, beginning one early gains nothing. All that wait go on together, so
+//! the drives of a set write the same requests at the same time.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use futures_util::task::AtomicWaker;
+
+use super::doorbell::Signal;
+use super::leave_a_turn;
+use crate::progress::Progress;
+
+/// A core that is never without work has its lulls all the same.
+const WAIT_MAX: Duration = Duration::from_micros(500);
+
+#[derive(Default)]
+pub(super) struct Lulls {
+    passed: Progress,
+    is_awaited: Cell<bool>,
+    watching: AtomicWaker,
+    /// How often the core has answered its bell: that is work too, and no beat.
+    answers: Cell<u64>,
+}
+
+impl Lulls {
+    pub(super) async fn next(&self) {
+        self.is_awaited.set(true);
+        self.watching.wake();
+        self.passed.wait(self.passed.reached() + 1).await.expect("lulls do not fail");
+    }
+
+    pub(super) fn note_answer(&self) {
+        self.answers.update(|answers| answers + 1);
+    }
+
+    /// A task of its own, which never ends and does not beat.
+    #[expect(clippy::disallowed_methods, reason = "this is behind the seam")]
+    pub(super) async fn keep_watching(&self, signal: &Signal) {
+        loop {
+            poll_fn(|context| {
+                self.watching.register(context.waker());
+                if self.is_awaited.get() { Poll::Ready(()) } else { Poll::Pending }
+            })
+            .await;
+            let (began, work) = (Instant::now(), || (signal.beats(), self.answers.get()));
+            loop {
+                let before = work();
+                leave_a_turn().await;
+                if work() == before || began.elapsed() >= WAIT_MAX {
+                    break;
+                }
+            }
+            self.is_awaited.set(false);
+            self.passed.advance(self.passed.reached() + 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use super::super::tests::on_one_core;
+    use super::*;
+    use crate::seam::{Clock, Spawn};
+
+    #[test]
+    fn a_lull_comes_after_the_work_at_hand_and_also_where_that_has_no_end() {
+        on_one_core(|runtime| async move {
+            let steps = Rc::new(Cell::new(0));
+            let (counted, clock) = (Rc::clone(&steps), runtime.clone());
+            runtime.spawn(async move {
+                loop {
+                    counted.update(|steps| steps + 1);
+                    clock.sleep(Duration::ZERO).await;
+                }
+            });
+            runtime.lull().await;
+            assert!(steps.get() > 0, "nothing was waited for");
+        });
+    }
+}
