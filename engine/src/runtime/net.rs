@@ -32,6 +32,9 @@ use crate::seam::{Clock, Spawn};
 const BACKLOG: i32 = 4096;
 /// Slices that one call can write; the kernel takes no more.
 const SLICES_MAX: usize = 1024;
+/// What the kernel takes of a connection beyond what it has sent. It would take megabytes, which have left every cache when their turn comes, and so have
+/// the pages that it takes for the next ones.
+const UNSENT_BYTES_MAX: u32 = 512 << 10;
 /// Accepts after which other tasks and I/O get their turn.
 const ACCEPTS_AT_ONCE: u64 = 32;
 /// Pause after an accept failed for want of descriptors or memory.
@@ -186,7 +189,9 @@ impl TcpStream {
     fn new(stream: GlommioStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
         let peer = stream.peer_addr()?;
-        Ok(Self { stream: RefCell::new(stream), peer, _place: None })
+        let stream = Self { stream: RefCell::new(stream), peer, _place: None };
+        stream.borrowed(|socket| SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX))?;
+        Ok(stream)
     }
 
     /// The connection on another core, which goes on with it; nothing was read or written yet.
@@ -418,6 +423,23 @@ mod tests {
             let mut rest = [0];
             let read = client.read(&mut rest);
             assert!(read.now_or_never().is_none(), "nothing more came");
+        });
+    }
+
+    #[test]
+    fn little_is_taken_for_a_peer_that_does_not_read() {
+        on_one_core(|runtime| async move {
+            let (server, client) = pair(&runtime).await;
+            let small =
+                |socket: BorrowedFd<'_>| SockRef::from(&socket).set_recv_buffer_size(64 << 10);
+            client.borrowed(small).expect("set");
+            let (body, mut taken) = (vec![1; 64 << 10], 0);
+            while let Some(written) =
+                poll_fn(|context| server.poll_write(context, &body)).now_or_never()
+            {
+                taken += written.expect("written");
+            }
+            assert!((1..2 * UNSENT_BYTES_MAX as usize).contains(&taken), "{taken} bytes");
         });
     }
 
