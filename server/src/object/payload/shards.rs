@@ -54,7 +54,7 @@ struct InFlight {
     asked: Asked,
     body_end: u64,
     /// Held until the window's memory is free.
-    _room: Permit,
+    room: Permit,
 }
 
 /// The drives that take shards of one payload, and which of them still keep up.
@@ -145,7 +145,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
     }
 
     /// Waits for all windows in flight. Afterwards everything that came so far is hashed.
-    pub(in crate::object) async fn land(&mut self, hash: &mut BodyHash) -> Result<()> {
+    async fn land(&mut self, hash: &mut BodyHash) -> Result<()> {
         hash.go_ahead_if_alone().await;
         while !self.in_flight.is_empty() {
             self.land_oldest(hash).await?;
@@ -154,22 +154,27 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
     }
 
     async fn land_oldest(&mut self, hash: &mut BodyHash) -> Result<()> {
+        let body_end = self.in_flight[0].body_end;
+        let _room = self.await_oldest().await?;
+        hash.reach(body_end).await;
+        Ok(())
+    }
+
+    /// Gives out the window's room, unless a drive is behind with it.
+    async fn await_oldest(&mut self) -> Result<Option<Permit>> {
         let mut oldest = self.in_flight.pop_front().expect("the caller has looked");
         let written = self.gather(&mut oldest.asked).await;
-        let body_end = oldest.body_end;
-        if !oldest.asked.open.is_empty() {
-            if self.suffices(written) {
-                self.behind.push_back(oldest);
-            } else {
-                self.alive -= oldest.asked.open;
-            }
-        }
+        let room = if !oldest.asked.open.is_empty() && self.suffices(written) {
+            self.behind.push_back(oldest);
+            None
+        } else {
+            self.alive -= oldest.asked.open;
+            Some(oldest.room)
+        };
         if self.behind.len() > WINDOWS_BEHIND {
             self.end_oldest_behind().await;
         }
-        self.require(self.alive)?;
-        hash.reach(body_end).await;
-        Ok(())
+        self.require(self.alive).map(|()| room)
     }
 
     /// Sends a window; waits only while too many are in flight.
@@ -185,8 +190,8 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
             let buffer = buffers.next().expect("one for each shard");
             Request::StageWrite { payload, run, buffer }
         });
-        let (body_end, _room) = (window.body_end, window.room);
-        self.in_flight.push_back(InFlight { asked, body_end, _room });
+        let (body_end, room) = (window.body_end, window.room);
+        self.in_flight.push_back(InFlight { asked, body_end, room });
         if body_end < self.layout.bytes {
             hash.go_elsewhere_if_alone(self.store.runtime()).await;
         }
@@ -196,8 +201,13 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         Ok(())
     }
 
-    pub(in crate::object) async fn seal(&mut self) -> Result<()> {
-        assert!(self.in_flight.is_empty(), "all windows have landed");
+    /// Has the shards made durable. Gives out the room of the last windows, whose bytes are still to be hashed: the later
+    /// that is, the more bodies go along.
+    pub(in crate::object) async fn seal(&mut self) -> Result<Vec<Permit>> {
+        let mut room = Vec::new();
+        while !self.in_flight.is_empty() {
+            room.extend(self.await_oldest().await?);
+        }
         let late = self.catch_up().await;
         let payload = self.layout.payload;
         let asked = self.send(self.alive - late, |_| Request::StageSeal { payload });
@@ -208,7 +218,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
             let sealing = seal_late(self.store.clone(), self.set, payload, behind, late);
             self.store.runtime().spawn(sealing);
         }
-        self.gather_durable(asked).await
+        self.gather_durable(asked).await.map(|()| room)
     }
 
     /// Takes what has come meanwhile of the drives that were behind, and waits for more where the others are too

@@ -80,10 +80,9 @@ pub(in crate::object) async fn stage<M: Mailbox, R: Runtime>(
             shards.write_window(window, &mut hash).await?;
         }
         intake.end().await?;
-        shards.land(&mut hash).await?;
-        let checked = intake.finish(hash).await?;
-        shards.seal().await?;
-        checked
+        hash.go_ahead_if_alone().await;
+        let _room = shards.seal().await?;
+        intake.finish(hash).await?
     };
     discard.defuse();
     Ok(Staged { layout: Some(layout), sums, checksums, copy: None })
