@@ -246,13 +246,19 @@ fn administer_nodes(program: &Path, client: &Program, checks: &mut Checks) -> Re
     let folder = scratch()?;
     let ground = Ground::prepare(NODES.nodes)?;
     let mut fleet = Fleet::new(program, &folder.path().join("data"), NODES, ground)?;
+    for launch in &mut fleet.launches {
+        launch.environment.push(("BASALT_LOG", "trace".to_owned()));
+        launch.environment.push(("MINIO_KMS_SECRET_KEY", mc::nodes::KMS_SECRET_KEY.to_owned()));
+    }
     fleet.start(fleet.nodes())?;
     fleet.await_ready(READY_LIMIT)?;
     let site = Site::of(&fleet.launches[0], folder.path(), true);
     let endpoints = std::array::from_fn(|node| fleet.launches[node].endpoint());
-    mc::nodes::run(&Job::new(&site, client, "mc")?, &endpoints, checks);
+    let job = Job::new(&site, client, "mc")?;
+    mc::nodes::run(&job, &endpoints, checks);
     fleet.ensure_alive()?;
-    fleet.stop(fleet.nodes())
+    mc::service::run(&job, &mut fleet, checks);
+    Ok(())
 }
 
 /// Both layouts with both schemes; the short form has HTTPS on four directories alone.

@@ -112,6 +112,15 @@ impl Fleet {
         Ok(())
     }
 
+    /// Waits for every node to end well by itself.
+    pub(crate) fn await_end(&mut self, limit: Duration) -> Result<()> {
+        for mut server in self.servers.iter_mut().filter_map(Option::take) {
+            let status = server.await_end(limit)?;
+            ensure!(status.success(), "a node ended with {status}: {}", server.last_lines());
+        }
+        Ok(())
+    }
+
     /// Every node that runs says that it is ready, and answers a request that needs the drives.
     pub(crate) fn await_ready(&mut self, limit: Duration) -> Result<Duration> {
         let start = Instant::now();

@@ -5,6 +5,8 @@ mod identities;
 mod keeping;
 pub(crate) mod nodes;
 mod onlooking;
+mod operating;
+pub(crate) mod service;
 
 use std::fs;
 
@@ -14,6 +16,9 @@ use serde_json::Value;
 use super::job::Job;
 use super::report::Checks;
 use super::tree;
+
+/// Of everybody who is made for a run.
+const SECRET: &str = "secret-of-a-user";
 
 struct Mc<'a> {
     job: &'a Job<'a>,
@@ -37,6 +42,7 @@ pub(crate) fn run(job: &Job<'_>, checks: &mut Checks) {
     // Every change of an identity takes half a second: the short form makes them over one server, by HTTPS.
     if !job.site.short || job.authority().is_some() {
         identities::run(&mc, checks);
+        operating::run(&mc, checks);
     }
     onlooking::run(&mc, checks);
     checks.check("rm --recursive and rb", mc.remove());
@@ -46,6 +52,17 @@ impl Mc<'_> {
     fn run(&self, arguments: &[&str]) -> Result<Vec<u8>> {
         let common = ["--config-dir", "config", "--quiet", "--no-color"];
         self.job.output(&[&common, arguments].concat())
+    }
+
+    /// What a line of words without blanks prints.
+    fn line(&self, line: &str) -> Result<String> {
+        Ok(String::from_utf8(self.run(&line.split(' ').collect::<Vec<_>>())?)?)
+    }
+
+    fn says(&self, line: &str, words: &str) -> Result<()> {
+        let said = self.line(line)?;
+        ensure!(said.contains(words), "{line}: {said}");
+        Ok(())
     }
 
     fn alias(&self) -> Result<String> {

@@ -6,12 +6,10 @@ use std::fs::{self, File};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
-use super::Mc;
+use super::{Mc, SECRET};
 use crate::clients::REQUEST_LIMIT;
 use crate::clients::report::Checks;
 use crate::command;
-
-const SECRET: &str = "secret-of-a-user";
 
 /// Somebody who is made for the run, and its alias.
 struct Subject<'a> {

@@ -6,12 +6,15 @@ use std::thread;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Mc, keeping};
+use super::{Mc, SECRET, identities, keeping, onlooking, operating};
 use crate::clients::job::Job;
 use crate::clients::report::Checks;
 
-const SECRET: &str = "secret-of-a-user";
 const USER: &str = "ann";
+
+/// The name of the key that the nodes have, and that with the key.
+const MASTER_KEY: &str = "of-the-site";
+pub(crate) const KMS_SECRET_KEY: &str = "of-the-site:MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
 
 /// The aliases of root at each node, and of the user.
 const ROOT: [&str; 4] = ["one", "two", "three", "four"];
@@ -27,6 +30,18 @@ pub(crate) fn run(job: &Job<'_>, endpoints: &[String; 4], checks: &mut Checks) {
     checks.check("ilm rule, and what it expires", keeping::expire(&mc));
     checks.check("settings hold at every node", nodes.go_by_the_same_settings());
     checks.check("requests of one node are seen at another", nodes.see_each_other());
+    checks.check(
+        "admin kms key status",
+        mc.says("admin kms key status two", MASTER_KEY).map(|()| String::new()),
+    );
+    // All that one node is asked, too.
+    let mc = Mc { job, bucket: format!("site/{}", job.bucket) };
+    checks.check("alias set, and cp", mc.alias().and_then(|_| mc.copy()));
+    checks.check("admin heal", mc.heal());
+    checks.check("admin cluster bucket", mc.move_settings());
+    identities::run(&mc, checks);
+    operating::run(&mc, checks);
+    onlooking::run(&mc, checks);
 }
 
 struct Nodes<'a> {

@@ -109,7 +109,7 @@ fn events(mc: &Mc<'_>) -> Result<String> {
 }
 
 /// One request, which is answered well.
-fn take_one(listener: &TcpListener) -> Result<String> {
+pub(super) fn take_one(listener: &TcpListener) -> Result<String> {
     listener.set_nonblocking(true)?;
     let began = Instant::now();
     let mut stream = loop {
