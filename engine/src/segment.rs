@@ -51,9 +51,12 @@ struct Segment {
 }
 
 impl Segment {
-    fn is_sparse(&self, live: BlockCount) -> bool {
+    /// Whether it is worth emptying: less than half of its `length` lives, or `dead` has died. What was never filled may
+    /// stay empty wherever its content goes.
+    fn is_sparse(&self, length: BlockCount, dead: BlockCount) -> bool {
         let taken = self.open || self.spoiled || self.draining;
-        !taken && (1..live.bytes()).contains(&self.live_bytes)
+        let has_died = self.live_bytes + dead.bytes() <= BlockCount(self.filled).bytes();
+        !taken && self.live_bytes > 0 && (self.live_bytes * 2 < length.bytes() || has_died)
     }
 }
 
@@ -236,23 +239,24 @@ impl Segments {
         self.partial.remove(&index);
     }
 
-    /// Whether there is a segment in which less than `live` lives, and something.
-    pub fn has_sparse(&self, live: BlockCount) -> bool {
-        self.table.iter().any(|segment| segment.is_sparse(live))
+    /// Whether there is a segment that is mostly empty or dead, or of which so much is `dead`.
+    pub fn has_sparse(&self, dead: BlockCount) -> bool {
+        self.table.iter().any(|segment| segment.is_sparse(self.length, dead))
     }
 
     /// Takes those of them in which least lives, `count` at most, out of those that are filled; none in which
     /// something `stays`.
     pub fn drain_sparse(
         &mut self,
-        live: BlockCount,
+        dead: BlockCount,
         count: usize,
         stays: impl Iterator<Item = Extent>,
     ) -> Vec<Extent> {
         let held: BTreeSet<usize> =
             stays.filter_map(|extent| self.segment_of(extent.start)).collect();
-        let mut sparse: Vec<usize> =
-            (0..self.table.len()).filter(|&index| self.table[index].is_sparse(live)).collect();
+        let mut sparse: Vec<usize> = (0..self.table.len())
+            .filter(|&index| self.table[index].is_sparse(self.length, dead))
+            .collect();
         sparse.retain(|index| !held.contains(index));
         sparse.sort_by_key(|&index| self.table[index].live_bytes);
         sparse.truncate(count);

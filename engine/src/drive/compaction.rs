@@ -47,11 +47,11 @@ struct Copied {
 }
 
 impl State {
-    /// A segment is emptied if less than this lives in it.
-    fn worth_moving(&self) -> BlockCount {
+    /// A segment of which so much is dead is emptied, though half of it lives.
+    fn dead_enough(&self) -> BlockCount {
         let wanted = self.put_reserve().0 + self.segments.capacity().0 / NEARLY_FULL;
-        let quarters = if self.segments.free().0 < wanted { 3 } else { 2 };
-        BlockCount(self.segments.segment_length().0 * quarters / 4)
+        let part = if self.segments.free().0 < wanted { 4 } else { 1 };
+        BlockCount(self.segments.segment_length().0 / part)
     }
 }
 
@@ -97,16 +97,16 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let state = self.state.borrow();
         let segments = &state.segments;
         let total = (segments.capacity().0 / segments.segment_length().0) as usize;
-        segments.empty_count() * WANTED_EMPTY < total && segments.has_sparse(state.worth_moving())
+        segments.empty_count() * WANTED_EMPTY < total && segments.has_sparse(state.dead_enough())
     }
 
     /// Empties the segments in which least is alive.
     async fn compact_round(self: &Rc<Self>) -> Result<()> {
         let draining = {
-            let live = self.state.borrow().worth_moving();
+            let dead = self.state.borrow().dead_enough();
             let State { segments, former, .. } = &mut *self.state.borrow_mut();
             segments.drain_sparse(
-                live,
+                dead,
                 SEGMENTS_AT_ONCE,
                 former.iter().flat_map(|former| former.manifest.pages()),
             )

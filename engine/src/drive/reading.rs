@@ -58,7 +58,10 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         scan: &mut Scan,
         visit: &mut dyn FnMut(&Index, Row<'_>) -> Decoded<Step>,
     ) -> Result<()> {
-        scan.at_once = scan.at_once.min(self.state.borrow().index.rows_at_once());
+        // A merge sets its own pace.
+        if scan.shares_pages() {
+            scan.at_once = scan.at_once.min(self.state.borrow().index.rows_at_once());
+        }
         loop {
             let gone_on = {
                 let index = &self.state.borrow().index;

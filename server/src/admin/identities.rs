@@ -238,12 +238,13 @@ impl<M: Mailbox, R: Runtime> Context<'_, M, R> {
         let outcome = self.perform(call, body).await;
         // Clients take these for done, and whoever did it before may not have come to say so.
         if let Err(Error::Refused(Refusal { reason, .. })) = &outcome
-            && matches!(
-                (call, reason),
-                (_, Reason::PolicyUnchanged)
-                    | (Call::RemoveUser, Reason::NoSuchUser)
-                    | (Call::RemoveAccessKey, Reason::NoSuchServiceAccount)
-            )
+            && match (call, reason) {
+                (_, Reason::PolicyUnchanged) | (Call::RemoveUser, Reason::NoSuchUser) => true,
+                (Call::RemoveAccessKey, Reason::NoSuchServiceAccount) => {
+                    self.asking.may(Action::RemoveServiceAccount)
+                }
+                _ => false,
+            }
         {
             self.publish().await?;
         }

@@ -60,8 +60,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
         let target = Target::parse(uri.path(), uri.query())?;
-        let mut head =
-            Head { method: "POST", target: &target, headers, body_sha256, claimant: None };
+        let head = Head { method: "POST", target: &target, headers, body_sha256, claimant: None };
         if auth::is_unsigned(&head) {
             let form = match names_action(uri) {
                 true => target.query,
@@ -74,14 +73,19 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             return self.let_in(&form, arrival).await;
         }
-        let claimant = self.claimant(&head).await?;
-        head.claimant = claimant.as_ref();
-        let (owner, payload) = self.inner.gate.owner_of_token(&head, arrival.now_ms)?;
+        let signer = async || {
+            let claimant = self.claimant(&head).await?;
+            let head = Head { claimant: claimant.as_ref(), ..head };
+            self.inner.gate.owner_of_token(&head, arrival.now_ms)
+        };
+        let (owner, payload) = signer().await?;
         if let Some(traced) = body.flight.traced() {
             let access_key = head.access_key().unwrap_or_default().to_owned();
             traced.is_signed_by(Some(Signer { access_key, user: owner.clone() }));
         }
         let form = read(payload, headers, body, watch).await?;
+        // Its sender can make that last until its secret is another one, and its tokens are revoked.
+        signer().await?;
         match action(&form)? {
             "AssumeRole" => {}
             other => return Err(unsupported(other)),

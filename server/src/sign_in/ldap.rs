@@ -317,10 +317,10 @@ async fn person(
     if !found.is_empty() {
         return Err(conversation::Error::Ambiguous);
     }
-    let name = match values.is_empty() {
-        true => Some(typed.to_owned()),
-        false => values.into_iter().find(|value| folded(value) == folded(typed)),
-    };
+    // It may have been found by what the account can search and not read.
+    let is_hidden = attributes.is_empty() || values.len() < attributes.len();
+    let written = values.into_iter().flatten().find(|value| folded(value) == folded(typed));
+    let name = written.or_else(|| is_hidden.then(|| typed.to_owned()));
     Ok(name.map(|name| Person { dn, name }))
 }
 

@@ -74,20 +74,21 @@ pub(super) async fn put<M: Mailbox, R: Runtime>(
     context.change(name, put).await
 }
 
-/// Keeps the place of a `document` that is not understood, unless a policy is kept by that name. Those who have it
-/// get nothing by it, and where it may deny something, nothing at all.
+/// Keeps the place of a policy that cannot be had, unless a real one is kept by that name. Those who have it get nothing
+/// by it, and where it `may_deny` something, nothing at all.
 pub(super) async fn keep_place<M: Mailbox, R: Runtime>(
     context: &Context<'_, M, R>,
     name: &str,
-    document: &Json,
+    may_deny: bool,
 ) -> Result<()> {
-    let statements = match document.to_string().to_ascii_lowercase().contains("deny") {
-        true => r#"{"Sid":"NotImported","Effect":"Deny","Action":["*"],"Resource":["*"]}"#,
-        false => "",
-    };
-    let document = format!(r#"{{"Version":"2012-10-17","Statement":[{statements}]}}"#);
+    const NOTHING: &str = r#"{"Version":"2012-10-17","Statement":[]}"#;
+    const DENIAL: &str = r#"{"Version":"2012-10-17","Statement":[{"Sid":"NotImported","Effect":"Deny","Action":["*"],"Resource":["*"]}]}"#;
+    let document = if may_deny { DENIAL } else { NOTHING }.to_owned();
     let kept = NamedPolicy { document, created_ms: context.now_ms, updated_ms: context.now_ms };
-    context.change(name, |before| Ok(before.or_else(|| Some(kept.clone())))).await
+    let put = |before: Option<NamedPolicy>| {
+        Ok(before.filter(|before| before.document != NOTHING).or_else(|| Some(kept.clone())))
+    };
+    context.change(name, put).await
 }
 
 /// One that is there from the start comes back as it was.

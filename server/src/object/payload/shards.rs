@@ -212,9 +212,11 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         let payload = self.layout.payload;
         let asked = self.send(self.alive - late, |_| Request::StageSeal { payload });
         if !late.is_empty() {
-            // Their room is given back: of each window, little more than the runs of late drives is left, and of
-            // these no drive may have many.
-            let behind = self.behind.drain(..).map(|window| window.asked).collect();
+            // Their room is not kept for them: of each window, little more than the runs of late drives is left once it
+            // is hashed, and of these no drive may have many.
+            let (behind, more): (_, Vec<_>) =
+                self.behind.drain(..).map(|window| (window.asked, window.room)).unzip();
+            room.extend(more);
             let sealing = seal_late(self.store.clone(), self.set, payload, behind, late);
             self.store.runtime().spawn(sealing);
         }

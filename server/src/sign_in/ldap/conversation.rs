@@ -63,8 +63,8 @@ pub(super) struct Conversation {
 /// An entry that a search has found.
 pub(super) struct Found {
     pub(super) dn: String,
-    /// Of the attributes that were asked for, as far as the directory shows them.
-    pub(super) values: Vec<String>,
+    /// The values of each attribute that was asked for, and that the directory shows.
+    pub(super) values: Vec<Vec<String>>,
 }
 
 impl Found {
@@ -76,9 +76,11 @@ impl Found {
             let mut attribute = Reader(attributes.expect(SEQUENCE)?);
             attribute.expect(OCTETS)?;
             let mut each = Reader(attribute.expect(SET)?);
+            let mut own = Vec::new();
             while !each.0.is_empty() {
-                values.push(String::from_utf8_lossy(each.expect(OCTETS)?).into_owned());
+                own.push(String::from_utf8_lossy(each.expect(OCTETS)?).into_owned());
             }
+            values.push(own);
         }
         Ok(Self { dn, values })
     }

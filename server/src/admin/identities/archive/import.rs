@@ -19,15 +19,14 @@ use crate::admin::identities::users::{self, check_access_key, check_secret, no_s
 use crate::admin::identities::{Context, Error, Result, check_name, status};
 use crate::admin::refusal::{Reason, Refusal};
 use crate::identity::{AccessKey, DirectoryEntry, Group, Secret, User};
+use crate::policy::Json;
 use crate::sign_in::ldap::Dn;
 
 /// Drives flush what comes at the same time together.
 const ITEMS_AT_ONCE: usize = 64;
 
-const PLACE_IS_KEPT: &str = "Until a policy of this name is created, whoever has it gets nothing by it, and is denied \
-    everything if it had a denial.";
-const SWITCHED_OFF: &str = "a group or a policy of this user was not taken, and may have denied something: the user is \
-    there, but disabled";
+/// A policy that denies everything. It stands for policies and groups whose names cannot be here.
+const NOT_IMPORTED: &str = "not-imported";
 
 /// What was done with each item, by madmin's names for their kinds.
 #[derive(Debug, Default)]
@@ -65,8 +64,7 @@ struct Person<'a> {
     entry: Option<&'a UserEntry>,
     groups: Vec<&'a str>,
     policies: Option<Vec<String>>,
-    /// A group or a policy of it has a name that cannot be here.
-    lacks_something: bool,
+    lacks_group: bool,
 }
 
 /// Answers what was done.
@@ -77,26 +75,23 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
     let documents = context.aside(move || Documents::read(&archive)).await??;
     let mut told = Told::default();
     for (name, document) in &documents.policies {
-        let mut put = policies::put(context, name, document.clone()).await;
-        if let Err(Error::Refused(refusal)) = &mut put
-            && check_name(name).is_ok()
-        {
-            policies::keep_place(context, name, document).await?;
-            refusal.message = format!("{} {PLACE_IS_KEPT}", refusal.message).into();
-        }
+        let put = put_policy(context, name, document).await;
         told.note("policies", name, name.as_str().into(), put)?;
     }
     let known: BTreeSet<String> = policies::every(context).await?.into_keys().collect();
-    let lacks_policy = |mapping: &Mapping| {
-        mapping.names().any(|name| documents.policies.contains_key(name) && !known.contains(name))
-    };
-    // A name that stood for nothing there stands for nothing here.
     let mut held = |kind, name: &str, mapping: &Mapping| {
-        let (names, unknown): (Vec<String>, Vec<String>) =
+        let (mut names, unknown): (Vec<String>, Vec<String>) =
             mapping.names().map(str::to_owned).partition(|name| known.contains(name));
-        let done = if unknown.is_empty() { Ok(()) } else { Err(no_such_policy().into()) };
-        told.note(kind, name, json!({ name: &names }), done)?;
-        Ok::<_, Error>((!lacks_policy(mapping)).then_some(names))
+        if unknown.is_empty() {
+            return told.note(kind, name, json!({ name: &names }), Ok(())).map(|()| Some(names));
+        }
+        // Any other stood for nothing there either.
+        if unknown.iter().any(|name| documents.policies.contains_key(name)) {
+            names.push(NOT_IMPORTED.to_owned());
+        }
+        let message = format!("There are no policies {unknown:?}; it gets {names:?}.").into();
+        told.note(kind, name, Value::Null, Err(Refusal { message, ..no_such_policy() }.into()))?;
+        Ok(Some(names).filter(|names| !names.is_empty()))
     };
     let mut of_groups = BTreeMap::new();
     for (name, mapping) in &documents.of_groups {
@@ -104,9 +99,7 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
     }
     let mut people: BTreeMap<&str, Person<'_>> = BTreeMap::new();
     for (name, mapping) in &documents.of_users {
-        let person = people.entry(name).or_default();
-        person.policies = held("userPolicies", name, mapping)?;
-        person.lacks_something = lacks_policy(mapping);
+        people.entry(name).or_default().policies = held("userPolicies", name, mapping)?;
     }
     let mut of_directory = Vec::new();
     for (name, mapping) in documents.of_others.iter().filter(|(name, _)| Dn::parse(name).is_some())
@@ -119,11 +112,13 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
     }
     for (name, group) in &documents.groups {
         let put = put_group(context, name, group, of_groups.remove(name.as_str()).flatten()).await;
-        let is_whole = put.is_ok() && !documents.of_groups.get(name).is_some_and(lacks_policy);
+        if put.is_err() {
+            policies::keep_place(context, NOT_IMPORTED, true).await?;
+        }
         for member in group.members.iter().flatten() {
             let person = people.entry(member).or_default();
             person.groups.extend(put.is_ok().then_some(name.as_str()));
-            person.lacks_something |= !is_whole;
+            person.lacks_group |= put.is_err();
         }
         told.note("groups", name, name.as_str().into(), put)?;
     }
@@ -176,6 +171,27 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
     context.publish().await?;
     let Told { added, skipped, failed } = told;
     Ok(json!({"skipped": skipped, "removed": {}, "added": added, "failed": failed}).to_string())
+}
+
+async fn put_policy<M: Mailbox, R: Runtime>(
+    context: &Context<'_, M, R>,
+    name: &str,
+    document: &Json,
+) -> Result<()> {
+    let mut refusal = match policies::put(context, name, document.clone()).await {
+        Err(Error::Refused(refusal)) => refusal,
+        outcome => return outcome,
+    };
+    let may_deny = document.to_string().to_ascii_lowercase().contains("deny");
+    let (place, may_deny) = check_name(name).map_or((NOT_IMPORTED, true), |()| (name, may_deny));
+    policies::keep_place(context, place, may_deny).await?;
+    let does = if may_deny { "denies everything" } else { "allows nothing" };
+    refusal.message = format!(
+        "{} Its holders get a policy {place} that {does}, unless one of that name was here.",
+        refusal.message
+    )
+    .into();
+    Err(refusal.into())
 }
 
 /// Policies of somebody whom a directory knows.
@@ -233,12 +249,17 @@ async fn put_person<M: Mailbox, R: Runtime>(
         if let Some(policies) = &person.policies {
             user.policies.clone_from(policies);
         }
-        user.enabled &= !person.lacks_something;
+        if person.lacks_group && !user.policies.iter().any(|there| there == NOT_IMPORTED) {
+            user.policies.push(NOT_IMPORTED.to_owned());
+        }
         Ok(Some(user))
     };
     context.change(name, put).await?;
-    match person.lacks_something {
-        true => Err(Refusal::because(Reason::NameInvalid, SWITCHED_OFF).into()),
+    let message = format!(
+        "A group of it was not taken: it is there, and denied everything by the policy {NOT_IMPORTED}."
+    );
+    match person.lacks_group {
+        true => Err(Refusal { reason: Reason::NameInvalid, message: message.into() }.into()),
         false => Ok(()),
     }
 }

@@ -127,9 +127,9 @@ fn nobody_may_do_more_for_what_was_not_taken() {
         ("allows", "team", "readwrite", FOUND),
         ("readonly", "team", "", DENIED),
         ("plain,vanished", "team", "readwrite", DENIED),
-        ("a/b", "team", "readwrite", NOBODY),
-        ("readwrite", "team", "a/b", NOBODY),
-        ("readwrite", "a/team", "plain", NOBODY),
+        ("a/b", "team", "readwrite", DENIED),
+        ("readwrite", "team", "a/b", DENIED),
+        ("readwrite", "a/team", "plain", DENIED),
     ] {
         let world = filled();
         let documents = [
@@ -141,7 +141,7 @@ fn nobody_may_do_more_for_what_was_not_taken() {
         ];
         let told = import(&world, &documents);
         assert_eq!(read(&world, ANN).1, expected.1, "{own}, and {of_group} of {group}: {told}");
-        assert_eq!(told["failed"]["users"].is_array(), expected == NOBODY, "{told}");
+        assert_eq!(told["failed"]["users"].is_array(), group == "a/team", "{told}");
         if own == "denies" {
             add_policy(
                 &world,

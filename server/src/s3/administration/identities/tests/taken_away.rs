@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use super::*;
-use crate::s3::testing::Pipe;
 use crate::s3::testing::administrator::request;
+use crate::s3::testing::{Pipe, TestRequest, sha256_hex};
 
 const DISABLE: (&str, &str) = ("PUT", "set-user-status?accessKey=ann&status=disabled");
 
-/// Sends all of a sealed call but its last byte, which is given out.
 fn begin(world: &World, signer: Signer, call: (&'static str, &str), body: &Value) -> (Pipe, u8) {
     let body = sealed::seal_fast(signer.1, body.to_string().as_bytes());
-    let (pipe, mut wire) = (world.connect(), request(signer, call, &body).wire(&body));
-    let last = wire.pop().expect("it is long");
+    hold(world, request(signer, call, &body).wire(&body))
+}
+
+/// Sends all of a request but its last byte, which is given out.
+fn hold(world: &World, mut wire: Vec<u8>) -> (Pipe, u8) {
+    let (pipe, last) = (world.connect(), wire.pop().expect("it is long"));
     pipe.send(&wire);
     (pipe, last)
 }
@@ -32,6 +35,19 @@ fn a_body_that_is_held_back_keeps_no_right() {
     put_sealed(&world, ROOT, ("POST", "idp/builtin/policy/detach"), &admin).is_done();
     assert_eq!(end(&world, held), 403);
     is(read(&world, ANN), DENIED);
+}
+
+#[test]
+fn nor_does_it_get_credentials_by_a_secret_that_is_gone() {
+    let world = filled();
+    add_user(&world, ROOT, ANN).is_done();
+    let body = b"Action=AssumeRole&Version=2011-06-15";
+    let form = TestRequest::new("POST", "/", &sha256_hex(body)).by(ANN).for_tokens();
+    let wire = form.with("content-type", "application/x-www-form-urlencoded").sign().wire(body);
+    assert_eq!(end(&world, hold(&world, wire.clone())), 200);
+    let held = hold(&world, wire);
+    add_user(&world, ROOT, ("ann", "chosen-by-root")).is_done();
+    assert_eq!(end(&world, held), 403);
 }
 
 /// For a moment cores let in whom the drives do not know any more.
