@@ -38,7 +38,7 @@ const GROUPS: [&[Work]; 10] = [
 const ON_REQUEST: [Work; 2] = [Work::PutMedium, Work::GetMedium];
 const ROUNDS: u32 = 5;
 const WINDOW: Duration = Duration::from_millis(1500);
-/// Before the first round, for a new server to take its memory.
+/// Before each turn, for a server to take the memory that it has given back while others had theirs.
 const WARMING: Duration = Duration::from_millis(300);
 const LISTED_KEYS: u64 = 3_000;
 
@@ -110,10 +110,6 @@ fn by_turns(
             ),
         };
         kind.prepare(&mut stage.target, plan).with_context(|| which(server))?;
-        if kind != Work::PutStream {
-            let warming = Plan { window: WARMING, ..*plan };
-            kind.measure(&stage.target, &warming, rounds).with_context(|| which(server))?;
-        }
     }
     for ((_, server), stage) in &stages {
         stage.lose_drives().with_context(|| which(*server))?;
@@ -132,6 +128,10 @@ fn by_turns(
 }
 
 fn turn(kind: Work, stage: &Stage, folder: &Path, plan: &Plan, round: u32) -> Result<Sample> {
+    if kind != Work::PutStream {
+        // By names that no turn has.
+        kind.measure(&stage.target, &Plan { window: WARMING, ..*plan }, u32::MAX - round)?;
+    }
     let before = stage.windows()?;
     let watch = || kind.watch(&stage.target, plan, round);
     let measured = if kind == Work::GetBusy { raw::while_busy(folder, watch)? } else { watch()? };
