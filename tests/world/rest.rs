@@ -18,7 +18,7 @@ use super::node::{self, Machine};
 use super::{REST_MAX, inspect, story};
 
 /// After this nobody counts any more on who was deleting a bucket.
-const CLOSERS_ARE_GONE: Duration = Duration::from_secs(11);
+pub(super) const CLOSERS_ARE_GONE: Duration = Duration::from_secs(11);
 /// A drive that is down for this long afterwards is exchanged, and one that is damaged: it may only have been read
 /// wrong, and is read again after 10, 30 and 70 s.
 const EXCHANGE_AFTER: Duration = Duration::from_secs(30);
