@@ -273,6 +273,9 @@ pub(super) async fn update<M: Mailbox, R: Runtime>(
         "" => None,
         text => Some(status(text)?),
     };
+    let own = context.identities.read::<AccessKey>(context.asking.access_key).await?;
+    let own_end = own.and_then(|key| key.expires_ms);
+    let gives_time = expires_ms.is_some() || !changes.new_secret_key.is_empty();
     let put = |before: Option<AccessKey>| {
         let mut key = before.ok_or_else(no_such_key)?;
         check_reach(context.asking, &key.parent, context.identities.is_root(&key.parent))?;
@@ -292,6 +295,12 @@ pub(super) async fn update<M: Mailbox, R: Runtime>(
         }
         key.enabled = enabled.unwrap_or(key.enabled);
         key.expires_ms = expires_ms.unwrap_or(key.expires_ms);
+        let outlasts = own_end.is_some_and(|own| key.expires_ms.is_none_or(|end| end > own));
+        if gives_time && outlasts && key.parent == context.asking.user {
+            let what = "an access key that ends cannot prolong or take over one that ends later; \
+                        ask as its user";
+            return Err(Refusal::because(Reason::AccessDenied, what));
+        }
         // What is not spoken of stays: a new name loosens nothing.
         if let Some(policy) = &new_policy {
             key.policy.clone_from(policy);

@@ -306,6 +306,34 @@ fn no_key_lasts_longer_than_it_may() {
     }
 }
 
+#[test]
+fn a_key_that_ends_gets_no_more_time_by_a_change() {
+    const KEY: Signer = ("key-of-ann", "secret-of-key");
+    let world = filled();
+    add_user(&world, ROOT, ANN).is_done();
+    add_policy(
+        &world,
+        "keys",
+        &json!([{"Effect": "Allow", "Action": "admin:UpdateServiceAccount"}]),
+    );
+    attach(&world, ROOT, ("user", "ann"), "keys").is_done();
+    let in_hours = |hours: u64| crate::s3::iso(NOW_MS + hours * 3_600_000);
+    add_key(&world, ANN, KEY, &json!({"expiration": in_hours(2)})).is_done();
+    add_key(&world, ANN, ("lasting", "secret-of-it"), &json!({})).is_done();
+    for (key, changes, status) in [
+        ("key-of-ann", json!({"newExpiration": in_hours(3)}), 403),
+        ("key-of-ann", json!({"newExpiration": ""}), 403),
+        ("lasting", json!({"newSecretKey": "taken-over-now"}), 403),
+        ("lasting", json!({"newStatus": "off"}), 204),
+        ("key-of-ann", json!({"newExpiration": in_hours(1)}), 204),
+        ("key-of-ann", json!({"newSecretKey": "another-secret"}), 204),
+    ] {
+        let call = format!("update-service-account?accessKey={key}");
+        let changed = put_sealed(&world, KEY, ("POST", &call), &changes);
+        assert_eq!(changed.status, status, "{key}: {changes}");
+    }
+}
+
 /// A known class: what belonged to somebody who was removed is good for the next one of that name.
 #[test]
 fn nothing_is_left_to_the_next_of_a_name() {
