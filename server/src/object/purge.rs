@@ -41,6 +41,8 @@ pub struct Purge<M: Mailbox, R: Runtime> {
     set: SetIndex,
     /// So that nobody can choose names whose hashes are the same.
     salt: u128,
+    /// Keys of a keyspace that one round notes.
+    notes_max: usize,
     /// Behind which the next round goes on, in each keyspace.
     after: [Key; SPACES.len()],
     noted: Vec<Noted>,
@@ -62,7 +64,7 @@ struct Noted {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Purged {
     pub keys: usize,
-    /// More is spent than one round takes.
+    /// More may be spent than this round has looked at.
     pub has_more: bool,
 }
 
@@ -77,6 +79,7 @@ impl<M: Mailbox, R: Runtime> Purge<M, R> {
             store: store.for_records(),
             set,
             salt: store.runtime().random_u128(),
+            notes_max: (store.writing().limit_bytes() / BYTES_FOR_NOTE).min(NOTED_MAX) as usize,
             after: SPACES.map(|space| start_of(space, Incarnation::default())),
             noted: Vec::new(),
             buckets: Vec::new(),
@@ -112,7 +115,8 @@ impl<M: Mailbox, R: Runtime> Purge<M, R> {
         Ok(purged)
     }
 
-    /// Notes what is spent in the next range of a keyspace. Answers whether that was more than a round takes.
+    /// Notes what is spent in the next range of a keyspace. Answers whether the next round should come early: there was more
+    /// than one takes, or this was the rest of a walk, behind which more may have been deleted.
     async fn note(&mut self, space: usize, generation: u32) -> Result<bool> {
         let after = self.after[space].clone();
         let is_of_round =
@@ -122,7 +126,8 @@ impl<M: Mailbox, R: Runtime> Purge<M, R> {
         }
         let mut noted =
             Noted { generation, last: after.clone(), after: after.clone(), hashes: Vec::new() };
-        let most = (self.store.writing().limit_bytes() / BYTES_FOR_NOTE).min(NOTED_MAX) as usize;
+        let (most, start) = (self.notes_max, start_of(SPACES[space], Incarnation::default()));
+        let is_resumed = after != start;
         let (mut next, mut kept) = (Some(after), 0);
         while let Some(after) = next.take_if(|_| noted.hashes.len() < most && kept < KEPT_MAX) {
             let mut page = self.store.spent_page(self.set, generation, &after).await?;
@@ -136,14 +141,15 @@ impl<M: Mailbox, R: Runtime> Purge<M, R> {
             }
             next = page.next;
         }
-        self.after[space] = next.unwrap_or_else(|| start_of(SPACES[space], Incarnation::default()));
+        let ends_a_walk = is_resumed && next.is_none();
+        self.after[space] = next.unwrap_or(start);
         let count = noted.hashes.len();
         if count > 0 {
             noted.hashes.sort_unstable();
             noted.hashes.shrink_to_fit();
             self.noted.push(noted);
         }
-        Ok(count >= most)
+        Ok(count >= most || ends_a_walk)
     }
 
     /// Purges what was noted long enough ago. Answers how many keys that were.
@@ -233,5 +239,56 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             }
         }
         Err(Error::Busy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::object::api::{Condition, Deletion, Put, StorageClass};
+    use crate::object::payload::stage::Whole;
+    use crate::object::testing::{TestStore, settle_all};
+
+    #[test]
+    fn what_is_deleted_behind_a_long_walk_waits_for_one_pause_only() {
+        let world = TestStore::new(1, 1_700_000_000_000).upgraded();
+        let store = world.store.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            store.create_bucket("bucket").await.expect("all is well");
+            let come_and_go = async |name: String| {
+                let put = Put {
+                    bucket: "bucket".to_owned(),
+                    key: name.clone().into(),
+                    size: 0,
+                    class: StorageClass::Standard,
+                    metadata: Vec::new(),
+                    tags: Vec::new(),
+                    condition: Condition::None,
+                };
+                store.put(put, &mut Whole::new(Bytes::new())).await.expect("all is well");
+                store.delete("bucket", &Deletion::of(name.into())).await.expect("all is well");
+            };
+            let count = spent::PAGE_KEYS as usize + 10;
+            for number in 0..count {
+                come_and_go(format!("key {number:04}")).await;
+            }
+            settle_all(&store.for_records()).await;
+            let mut purge = Purge::new(&store, SetIndex(0));
+            purge.notes_max = spent::PAGE_KEYS as usize;
+            let mut round = purge.round().await.expect("all answer");
+            assert_eq!(round, Purged { keys: 0, has_more: true });
+
+            come_and_go("before all others".to_owned()).await;
+            settle_all(&store.for_records()).await;
+            let mut purged = 0;
+            while round.has_more {
+                round = purge.round().await.expect("all answer");
+                purged += round.keys;
+            }
+            let after_the_pause = purge.round().await.expect("all answer");
+            assert_eq!(purged + after_the_pause.keys, count + 1);
+        });
     }
 }
