@@ -213,12 +213,12 @@ mod tests {
     use crate::cluster::Cluster;
     use crate::config::Output;
     use crate::environment::Environment;
-    use crate::identity::WrappingKeys;
     use crate::node::drives::{Drive, State, Terms};
     use crate::object::ClassParity;
     use crate::settings::Adjustable;
     use crate::start::seats;
     use crate::topology::{Place, Topology};
+    use crate::wrapping::WrappingKeys;
 
     const MEMORY: Budget =
         Budget { bytes: 3 << 30, cores: 1, arena_bytes: 1 << 30, index_bytes: 512 << 20 };

@@ -17,7 +17,6 @@ use crate::credentials::sealing::Sealing;
 use crate::credentials::{self, Credentials};
 use crate::doubt::{self, Doubt, Matter};
 use crate::environment::Environment;
-use crate::identity::WrappingKeys;
 use crate::memory;
 use crate::node::Seat;
 use crate::node::upkeep::UploadRest;
@@ -29,6 +28,7 @@ use crate::tls::{Authorities, Certificates};
 use crate::topology::this_node::Surroundings;
 use crate::topology::{self, Place, Topology, capacity};
 use crate::users::{self, User};
+use crate::wrapping::WrappingKeys;
 use addresses::Addresses;
 
 /// Decided from text alone.

@@ -26,8 +26,9 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("ROOT_PASSWORD_FILE", "a file that holds the secret (likewise)"),
     ("ROOT_USER_OLD", "the name before a change, for one start: seals users' secrets anew"),
     ("ROOT_PASSWORD_OLD", "the secret before a change, likewise"),
-    ("KMS_SECRET_KEY", "NAME:KEY (32 bytes in base64), which seals users' secrets"),
+    ("KMS_SECRET_KEY", "NAME:KEY (32 bytes in base64): the master key, see docs/encryption.md"),
     ("KMS_SECRET_KEY_OLD", "the one before a change, for one start, likewise"),
+    ("KMS_AUTO_ENCRYPTION", "on: every new object is encrypted under the master key"),
     ("USERS_FILE", "a JSON file of users beside root, see docs/authorisation.md"),
     ("IDENTITY_LDAP_…", "sign-in by a directory, see docs/authorisation.md"),
     ("IDENTITY_OPENID_…", "sign-in by OpenID Connect, see docs/authorisation.md"),
@@ -319,10 +320,10 @@ mod tests {
     fn variables_without_effect_are_named() {
         let environment = Environment::of(&[
             ("MINIO_OPTS", "--quiet"),
-            ("MINIO_KMS_AUTO_ENCRYPTION", "on"),
+            ("MINIO_KMS_KES_ENDPOINT", "https://kes"),
             ("BASALT_REGOIN", "typo"),
             ("MINIO_ROOT_USER", "known"),
         ]);
-        assert_eq!(environment.without_effect(), ["BASALT_REGOIN", "MINIO_KMS_AUTO_ENCRYPTION"]);
+        assert_eq!(environment.without_effect(), ["BASALT_REGOIN", "MINIO_KMS_KES_ENDPOINT"]);
     }
 }

@@ -23,7 +23,7 @@ use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 pub use kept::{AccessKey, DirectoryEntry, Group, Kept, NamedPolicy, User};
-pub use keys::{Keys, WrappingKeys};
+pub use keys::Keys;
 pub use secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 pub use sessions::{Session, Sessions};
 pub use subject::{Rights, Subject};
@@ -31,6 +31,7 @@ pub use temporary::{Holder, Temporary};
 
 use crate::object::{self, Store};
 use crate::settings::Basis;
+use crate::wrapping::WrappingKeys;
 use known::Known;
 
 /// Longer ones are nobody's: no record could have them for its name.

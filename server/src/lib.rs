@@ -40,3 +40,4 @@ pub mod topology;
 pub mod trace;
 pub mod users;
 pub mod webhook;
+pub mod wrapping;

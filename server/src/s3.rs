@@ -3,7 +3,7 @@
 //! One way in: `connection` runs HTTP/1.1 on a stream; `service` takes each request through
 //! `target` (raw bytes to names), `auth` (who asks, and may they), `operation` (what is asked) to
 //! the operations in `bucket`, `object`, `read`, `copy`, `listing`, `multipart`, `uploads`,
-//! `tagging`, `tarball`, `deletion`, `bucket_policy`, `configuration`, `lock`, `lifecycle`,
+//! `tagging`, `tarball`, `deletion`, `bucket_policy`, `configuration`, `lock`, `lifecycle`, `encryption`,
 //! `post` (forms) and `unset`. `body` is the
 //! only way to a request's bytes; it decodes and verifies. `monitoring` answers health and metrics,
 //! `administration` lets root ask what `crate::admin` tells, `tally` counts, `traced` notes what operators look at.
@@ -31,6 +31,7 @@ mod cors;
 mod date;
 mod deletion;
 mod encoded_word;
+mod encryption;
 mod error;
 mod events;
 mod extras;
@@ -87,7 +88,7 @@ use crate::admin;
 use crate::admin::onlooking::Look;
 use crate::console::Site;
 use crate::events::Listeners;
-use crate::identity::{Identities, WrappingKeys};
+use crate::identity::Identities;
 use crate::object::Store;
 use crate::outgoing::{Dialer, Runner};
 use crate::settings::{self, Adjustable, Basis};
@@ -95,6 +96,7 @@ use crate::sign_in::{ldap, openid};
 use crate::trace::{Audit, Onlookers};
 use crate::users::User;
 use crate::webhook::{Part, Webhooks};
+use crate::wrapping::WrappingKeys;
 
 pub use auth::Credentials;
 pub(crate) use console::Console;
@@ -116,7 +118,7 @@ const HEALTH_BUCKET: &str = "minio";
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub credentials: Credentials,
-    /// What the secrets of the users who are kept in the store are sealed under.
+    /// What the secrets of the users who are kept in the store, and the key of encrypted objects, are sealed under.
     pub wrapping: WrappingKeys,
     pub basis: Arc<Basis>,
     /// Those beside root.
@@ -220,6 +222,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         );
         let (declared, wrapping) = (gate.declared(), configured.wrapping);
         let basis = configured.basis;
+        store.wrap_with(wrapping.clone());
         let identities =
             Identities::new(store.clone(), &root, declared, wrapping, Arc::clone(&basis));
         let verifier = openid::Verifier::new(runtime.clone(), Rc::clone(&node.errands));

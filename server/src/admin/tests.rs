@@ -50,6 +50,7 @@ fn used() -> Vec<(Bucket, Usage)> {
         quota_bytes,
         lock: None,
         rules: None,
+        encryption: None,
     };
     vec![
         (bucket("full", None), Usage { objects: 3, versions: 5, markers: 2, bytes: 700 }),

@@ -1,5 +1,5 @@
-//! What the secrets of the users in the store are sealed under: a key of the operator's, or the root credentials. Those
-//! that were used before are named once after a change.
+//! What the secrets of users and the key of encrypted objects are sealed under: a key of the operator's, or the root
+//! credentials. Those that were used before are named once after a change.
 
 use std::fmt;
 
@@ -8,10 +8,12 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::Credentials;
 use crate::environment::Environment;
-use crate::identity::WrappingKeys;
+use crate::wrapping::WrappingKeys;
 
 const KEY: &str = "KMS_SECRET_KEY";
 const FORMER_KEY: &str = "KMS_SECRET_KEY_OLD";
+/// The name stands in the records of objects and buckets.
+const NAME_BYTES_MAX: usize = 255;
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Sealing {
@@ -20,6 +22,8 @@ pub struct Sealing {
     former_key: Option<(String, [u8; 32])>,
     /// User and secret.
     former: Option<(String, String)>,
+    /// Every object is to be encrypted.
+    encrypts_all: bool,
 }
 
 impl fmt::Debug for Sealing {
@@ -52,7 +56,8 @@ impl Sealing {
                 None
             }
         };
-        Self { key, former_key, former }
+        let encrypts_all = encrypts_all(environment, key.is_some(), warnings);
+        Self { key, former_key, former, encrypts_all }
     }
 
     /// Slow: a key that is derived from credentials costs tens of milliseconds.
@@ -66,17 +71,34 @@ impl Sealing {
             None => WrappingKeys::new(of_root, others),
             Some((name, key)) => {
                 others.insert(0, of_root);
-                WrappingKeys::new(*key, others).named(name)
+                WrappingKeys::new(*key, others).named(name).encrypting_all(self.encrypts_all)
             }
         }
     }
+}
+
+/// What is not understood is told and stops no start: the first release started with any value.
+fn encrypts_all(environment: &Environment, has_key: bool, warnings: &mut Vec<String>) -> bool {
+    let Some(variable) = environment.get("KMS_AUTO_ENCRYPTION") else { return false };
+    let why = match variable.value {
+        "off" | "false" | "0" => return false,
+        "on" | "true" | "1" if has_key => return true,
+        "on" | "true" | "1" => "needs a master key in MINIO_KMS_SECRET_KEY",
+        _ => "is neither on nor off",
+    };
+    warnings.push(format!(
+        "{} {why}, and has no effect: objects are stored in the clear",
+        variable.name
+    ));
+    false
 }
 
 /// `NAME:KEY`, as MinIO takes it.
 fn parse(text: &str) -> Option<(String, [u8; 32])> {
     let (name, key) = text.split_once(':')?;
     let (name, key) = (name.trim(), BASE64.decode(key.trim()).ok()?);
-    Some((name.to_owned(), key.try_into().ok()?)).filter(|(name, _)| !name.is_empty())
+    Some((name.to_owned(), key.try_into().ok()?))
+        .filter(|(name, _)| (1..=NAME_BYTES_MAX).contains(&name.len()))
 }
 
 #[cfg(test)]

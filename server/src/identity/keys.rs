@@ -4,12 +4,11 @@
 //! Where a node starts with other credentials, and is told the former ones, a new key is made, every secret is sealed
 //! anew, and the old key is forgotten ([`Identities::renew_keys`]): who knows the former credentials reads nothing.
 
-use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use aws_lc_rs::{hmac, rand};
+use aws_lc_rs::aead::LessSafeKey;
+use aws_lc_rs::hmac;
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
@@ -19,50 +18,12 @@ use serde::{Deserialize, Serialize};
 
 use super::secret::Secret;
 use super::{AccessKey, Error, Identities, Kept, Result, Unchanged, User};
+use crate::wrapping::{KEY_BYTES, cipher, open, random, seal};
 use crate::{object, settings};
 
 const KEYS: &str = "identity/keys";
-const KEY_BYTES: usize = 32;
 /// Between two attempts at a start, while drives are missing or another node is at it.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
-
-/// What wraps the keys at rest. The first is used for what is written; others may open what former starts left.
-#[derive(Clone)]
-pub struct WrappingKeys {
-    keys: Vec<[u8; KEY_BYTES]>,
-    /// Of the first, where it is the operator's own: its master key.
-    name: Option<String>,
-}
-
-impl WrappingKeys {
-    pub fn new(first: [u8; KEY_BYTES], former: Vec<[u8; KEY_BYTES]>) -> Self {
-        Self { keys: [vec![first], former].concat(), name: None }
-    }
-
-    pub fn named(self, name: &str) -> Self {
-        Self { name: Some(name.to_owned()), ..self }
-    }
-
-    pub fn has_master_key(&self) -> bool {
-        self.name.is_some()
-    }
-
-    #[cfg(test)]
-    pub(crate) fn opens(&self, key: &[u8; KEY_BYTES]) -> bool {
-        self.keys.contains(key)
-    }
-
-    /// One that is derived from the root user's credentials, slowly: drives that were stolen tell nothing of them.
-    pub fn derive(access_key: &str, secret_key: &str) -> [u8; KEY_BYTES] {
-        crate::cluster::slow_key("basalt identity key", access_key, secret_key)
-    }
-}
-
-impl fmt::Debug for WrappingKeys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} wrapping keys", self.keys.len())
-    }
-}
 
 /// As the keys stand in the store: the newest first.
 #[derive(Default, Serialize, Deserialize)]
@@ -122,16 +83,14 @@ impl Keys {
 impl<M: Mailbox, R: Runtime> Identities<M, R> {
     /// The name of the operator's own key, where the keys are wrapped with one.
     pub fn master_key(&self) -> Option<&str> {
-        self.wrapping.name.as_deref()
+        self.wrapping.master_key()
     }
 
     /// Changes with the credentials of root, or of a user whom a file declares, and tells nothing of them. Of these the
     /// store keeps nothing by which their tokens could be ended. Others have no mark.
     pub(super) fn mark_of(&self, name: &str, keys: &Keys) -> Option<String> {
         let text = if self.is_root(name) {
-            // The one that is derived from them stands first, or behind the master key.
-            let derived = self.wrapping.keys.get(usize::from(self.wrapping.name.is_some()));
-            format!("root {name} {derived:?}")
+            format!("root {name} {:?}", self.wrapping.of_root())
         } else {
             format!("declared {name} {}", self.declared.get(name)?.secret.reveal())
         };
@@ -245,10 +204,10 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         let wrapped: Wrapped = decode(bytes)?;
         let (mut keys, mut is_former) = (Vec::new(), false);
         for WrappedKey { id, wrapped } in &wrapped.keys {
-            let Some((key, by)) = self.unwrap_key(*id, wrapped) else {
+            let Some((key, is_by_former)) = self.unwrap_key(*id, wrapped) else {
                 return Err(Error::Sealed);
             };
-            is_former |= by > 0;
+            is_former |= is_by_former;
             // Two uses of one key, told apart by a derivation.
             let signing = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, &key), b"tokens");
             let signs = hmac::Key::new(hmac::HMAC_SHA512, signing.as_ref());
@@ -263,47 +222,12 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
     }
 
     fn wrap(&self, id: u32, key: &[u8; KEY_BYTES]) -> WrappedKey {
-        let wrapped = seal(&cipher(&self.wrapping.keys[0]), &format!("{KEYS} {id}"), key);
-        WrappedKey { id, wrapped }
+        WrappedKey { id, wrapped: self.wrapping.wrap(&format!("{KEYS} {id}"), key) }
     }
 
-    /// A key, and which of the wrapping keys it was opened with.
-    fn unwrap_key(&self, id: u32, wrapped: &str) -> Option<([u8; KEY_BYTES], usize)> {
-        let context = format!("{KEYS} {id}");
-        self.wrapping.keys.iter().enumerate().find_map(|(by, wrapping)| {
-            let key = open(&cipher(wrapping), &context, wrapped)?;
-            Some((key.try_into().ok()?, by))
-        })
+    fn unwrap_key(&self, id: u32, wrapped: &str) -> Option<([u8; KEY_BYTES], bool)> {
+        self.wrapping.unwrap(&format!("{KEYS} {id}"), wrapped)
     }
-}
-
-fn cipher(key: &[u8; KEY_BYTES]) -> LessSafeKey {
-    LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("it is as long as it has to be"))
-}
-
-/// From the machine, not from the seam: nothing that happens depends on it, and a seed must not tell it.
-fn random<const BYTES: usize>() -> [u8; BYTES] {
-    let mut bytes = [0; BYTES];
-    rand::fill(&mut bytes).expect("the kernel has random numbers");
-    bytes
-}
-
-/// In base64: nonce, ciphertext and tag.
-fn seal(key: &LessSafeKey, context: &str, plain: &[u8]) -> String {
-    let nonce = random::<NONCE_LEN>();
-    let mut sealed = plain.to_vec();
-    let aad = Aad::from(context.as_bytes());
-    let nonce_used = Nonce::assume_unique_for_key(nonce);
-    key.seal_in_place_append_tag(nonce_used, aad, &mut sealed).expect("it is short");
-    BASE64.encode([&nonce[..], &sealed].concat())
-}
-
-fn open(key: &LessSafeKey, context: &str, sealed: &str) -> Option<Vec<u8>> {
-    let mut bytes = BASE64.decode(sealed).ok()?;
-    let (nonce, sealed) = bytes.split_at_mut_checked(NONCE_LEN)?;
-    let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
-    let plain = key.open_in_place(nonce, Aad::from(context.as_bytes()), sealed).ok()?;
-    Some(plain.to_vec())
 }
 
 fn encode(wrapped: &Wrapped) -> Bytes {

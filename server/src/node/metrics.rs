@@ -55,8 +55,7 @@ impl Pages {
         listeners: [Spread; 2],
         config: &NodeConfig,
     ) -> Self {
-        let master_key =
-            config.settings.wrapping.has_master_key().then(|| gathering.runtime().now());
+        let master_key = config.settings.wrapping.master_key().map(|_| gathering.runtime().now());
         Self { places, gathering, listeners, memory_bytes: config.memory_bytes, master_key }
     }
 

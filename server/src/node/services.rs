@@ -119,8 +119,9 @@ pub(super) fn serve_s3(
         errands: errands::runner(runtime, config.authorities.clone()),
         lines: lines::dialer(config.authorities.clone()),
     };
-    let server = s3::Server::new(store, runtime.clone(), config.settings.clone(), node);
+    let server = s3::Server::new(store.clone(), runtime.clone(), config.settings.clone(), node);
     if runtime.core() == CoreId(0) {
+        runtime.spawn(store.wrap_anew_at_start());
         runtime.spawn(server.identities().clone().renew_keys_at_start());
     }
     server

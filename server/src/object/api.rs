@@ -8,10 +8,12 @@ use basalt_engine::units::{Incarnation, OperationId, VersionId};
 use bytes::Bytes;
 use md5::{Digest, Md5};
 
+use super::bucket::encryption::DefaultEncryption;
 use super::bucket::exempt::Exempt;
 use super::bucket::lock::Lock;
 use super::bucket::quota::Quota;
 use super::bucket::rules::Edition;
+use super::encryption::envelope::Envelope;
 use super::error::{Result, SourceError};
 pub use super::version::VersionName;
 
@@ -195,6 +197,8 @@ pub struct Written {
     pub size: u64,
     pub modified_ms: u64,
     pub tags: Tags,
+    /// Where it is encrypted.
+    pub envelope: Option<Envelope>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -210,6 +214,7 @@ pub struct Bucket {
     pub lock: Option<Lock>,
     /// Of its lifecycle.
     pub rules: Option<Edition>,
+    pub encryption: Option<DefaultEncryption>,
 }
 
 impl Bucket {
@@ -289,6 +294,8 @@ pub struct ObjectInfo {
     pub tags: Tags,
     pub checksums: Vec<Checksum>,
     pub protection: Protection,
+    /// Where it is encrypted.
+    pub envelope: Option<Envelope>,
 }
 
 /// A part of an object that was uploaded in parts.

@@ -9,6 +9,7 @@
 
 pub(super) mod closed;
 pub(super) mod confirmed;
+pub(super) mod encryption;
 pub(super) mod exempt;
 pub(super) mod incarnations;
 pub(super) mod lock;
@@ -165,8 +166,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let created_ms = self.runtime().wall().0;
         let (state, exempt, quota_bytes, rules) = (State::Open, Exempt::default(), None, None);
         let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unset };
-        let value =
-            Value { incarnation, created_ms, state, versioning, exempt, quota_bytes, lock, rules };
+        let value = Value {
+            incarnation,
+            created_ms,
+            state,
+            versioning,
+            exempt,
+            quota_bytes,
+            lock,
+            rules,
+            encryption: None,
+        };
         match self.write_bucket(name, &value, Condition::Absent, &before).await {
             Ok(_) => Ok(value.bucket(name)),
             Err(Error::PreconditionFailed) => Err(Error::BucketExists),

@@ -4,6 +4,7 @@
 use basalt_engine::record::Transform;
 use basalt_engine::units::{SetIndex, VersionId};
 
+use super::encryption::Fault;
 use super::version::VersionName;
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -79,6 +80,8 @@ pub enum Error {
     Lost { set: SetIndex, version: VersionId },
     #[error("the object is stored {transform}, which this release cannot undo")]
     Transformed { transform: Transform },
+    #[error(transparent)]
+    Encryption(#[from] Fault),
     #[error("the version is protected by {by}")]
     Protected { by: &'static str },
     #[error("a bucket with object lock must have versioning enabled, with no key excluded")]

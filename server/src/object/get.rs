@@ -1,18 +1,16 @@
 //! GET and HEAD: the record from a quorum of drives, the bytes from k of them.
 
-use std::collections::VecDeque;
-use std::time::Duration;
+mod body;
 
-use basalt_engine::drive::KEPT_FOR;
-use basalt_engine::record::{Kind, Layout, PayloadForm, Record, Transform};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
+use basalt_engine::seam::Runtime;
 use basalt_engine::units::{Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
-use futures_util::FutureExt;
-use futures_util::future::{Either, join};
 
-use super::api::{Body, ObjectInfo, ObjectPart, Span, StorageClass};
+use super::api::{ObjectInfo, ObjectPart, Span, StorageClass};
+use super::encryption::packages::Unpacking;
+use super::encryption::{Fault, envelope_of};
 use super::error::{Error, Result};
 use super::home::Home;
 use super::metadata::{decode_checksums, decode_metadata, parts_in};
@@ -21,6 +19,7 @@ use super::payload::read::{PayloadReader, Turn};
 use super::store::{Known, Store};
 use super::upload::parts;
 use super::version::VersionName;
+pub use body::ObjectBody;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// What the key's current object is, or that version of it, without its bytes.
@@ -162,29 +161,29 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         span: Span,
     ) -> Result<ObjectBody<M, R>> {
         assert!(span.start <= span.end && span.end <= record.size());
-        let transform = record.annex().transform;
-        if transform != Transform::None {
-            return Err(Error::Transformed { transform });
-        }
-        if let Some(copy) = copy {
-            let (start, end) = (span.start as usize, span.end as usize);
-            let bytes = copy.slice(start..end);
-            return Ok(ObjectBody { bytes: Some(bytes), ..ObjectBody::of(self, key) });
-        }
-        let payloads = match record.form() {
-            PayloadForm::None => Vec::new(),
-            PayloadForm::Inline => record.payloads().collect(),
-            PayloadForm::Manifest => self.manifest(key, &record.payload(0)).await?,
-        };
         let mut body = ObjectBody::of(self, key);
-        let mut start = 0;
-        for layout in payloads {
-            let end = start + layout.bytes;
-            let (from, to) = (span.start.max(start), span.end.min(end));
-            if from < to {
-                body.later.push_back((layout, Span { start: from - start, end: to - start }));
+        match (envelope_of(&record.annex())?, &copy) {
+            (Some(envelope), _) => {
+                let cipher = self.key_in(&envelope).await?.cipher;
+                body.unpacking = Some(Box::new(Unpacking::new(cipher)));
             }
-            start = end;
+            (None, Some(copy)) => {
+                body.bytes = Some(copy.slice(span.start as usize..span.end as usize));
+                return Ok(body);
+            }
+            (None, None) => {}
+        }
+        let mut start = 0;
+        for layout in self.parts_payloads(key, record).await? {
+            start += body.add(layout, start, span)?;
+        }
+        if body.unpacking.is_some() && start != record.size() {
+            return Err(Fault::Altered.into());
+        }
+        if let Some(copy) = copy
+            && let Some((_, stored)) = body.later.pop_front()
+        {
+            body.bytes = Some(copy.slice(stored.start as usize..stored.end as usize));
         }
         Ok(body)
     }
@@ -229,6 +228,7 @@ impl Object {
         let record = &self.record;
         assert_eq!(record.kind(), Kind::Data);
         let (metadata, tags) = decode_metadata(record.metadata()).unwrap_or_default();
+        let annex = record.annex();
         ObjectInfo {
             operation: record.operation(),
             size: record.size(),
@@ -238,128 +238,9 @@ impl Object {
             version: self.name,
             metadata,
             tags,
-            protection: record.annex().protection,
+            protection: annex.protection,
+            envelope: envelope_of(&annex).unwrap_or_default(),
             checksums: decode_checksums(record.checksums()).unwrap_or_default(),
-        }
-    }
-}
-
-/// Drives that keep payloads for a reader are told so again after this.
-const KEEP_AGAIN: Duration = KEPT_FOR.checked_div(3).expect("three is not zero");
-
-/// The bytes of an object as they are read: first what is at hand, then payload by payload. What was begun ends,
-/// whatever becomes of the object: drives keep what they gave out a piece of, and are told to keep the other
-/// payloads before the first bytes are given out.
-pub struct ObjectBody<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
-    key: Key,
-    bytes: Option<Bytes>,
-    current: Option<PayloadReader<M, R>>,
-    later: VecDeque<(Layout, Span)>,
-    /// When drives were told last to keep what is still to come. `None`: nothing was read yet.
-    kept: Option<Moment>,
-    turn: Turn,
-}
-
-impl<M: Mailbox, R: Runtime> ObjectBody<M, R> {
-    /// It takes room in memory as it is read, and waits for it.
-    fn in_line(mut self) -> Self {
-        self.turn.admission = Some(self.store.reading().clone());
-        self
-    }
-
-    /// It takes none: whoever reads it, to write it elsewhere, waits for room for that.
-    #[must_use]
-    pub fn past_the_line(self) -> Self {
-        Self { turn: Turn::default(), ..self }
-    }
-
-    /// Has drives keep all of it, for who begins to read later. Whether it is there.
-    pub async fn hold(&mut self) -> bool {
-        self.kept = Some(self.store.runtime().now());
-        self.later.is_empty() || self.keep().await
-    }
-
-    fn of(store: &Store<M, R>, key: &Key) -> Self {
-        Self {
-            store: store.clone(),
-            key: key.clone(),
-            bytes: None,
-            current: None,
-            later: VecDeque::new(),
-            kept: None,
-            turn: Turn::default(),
-        }
-    }
-
-    /// Has drives keep what is still to come. Whether it is there.
-    fn keep(&self) -> impl Future<Output = bool> + use<M, R> {
-        let (payloads, store) = (self.payloads(), self.store.clone());
-        async move { store.keep(payloads.into_iter()).await }
-    }
-
-    /// Those of which bytes are still to come.
-    fn payloads(&self) -> Vec<Layout> {
-        let current = self.current.iter().map(|reader| reader.layout().clone());
-        current.chain(self.later.iter().map(|(layout, _)| layout.clone())).collect()
-    }
-
-    /// For who reads slowly.
-    fn keep_again(&mut self) {
-        let now = self.store.runtime().now();
-        if self.kept.is_some_and(|kept| now.since(kept) >= KEEP_AGAIN) {
-            self.kept = Some(now);
-            self.store.runtime().spawn(self.keep().map(drop));
-        }
-    }
-
-    /// The first bytes of the first payload, where all others are there as well.
-    async fn first(&mut self) -> Result<Option<Bytes>> {
-        self.kept = Some(self.store.runtime().now());
-        let keeping = match self.later.is_empty() {
-            true => Either::Left(std::future::ready(true)),
-            false => Either::Right(self.keep()),
-        };
-        let Some(reader) = &mut self.current else { return Ok(None) };
-        let set = SetIndex(reader.layout().set);
-        let (first, are_kept) = join(reader.next(), keeping).await;
-        let first = first?;
-        if are_kept { Ok(first) } else { Err(Error::Unreadable { set, short_by: 1 }) }
-    }
-}
-
-impl<M: Mailbox, R: Runtime> Body for ObjectBody<M, R> {
-    fn keeper(&self) -> Option<Box<dyn Fn()>> {
-        let (store, payloads) = (self.store.clone(), self.payloads());
-        let keep = move || {
-            let (runtime, store, payloads) = (store.runtime(), store.clone(), payloads.clone());
-            runtime.spawn(async move {
-                store.keep(payloads.into_iter()).await;
-            });
-        };
-        Some(Box::new(keep))
-    }
-
-    async fn next(&mut self) -> Result<Option<Bytes>> {
-        if let Some(bytes) = self.bytes.take().filter(|bytes| !bytes.is_empty()) {
-            return Ok(Some(bytes));
-        }
-        self.keep_again();
-        loop {
-            if let Some(reader) = &mut self.current {
-                if let Some(bytes) = reader.next().await? {
-                    return Ok(Some(bytes));
-                }
-                self.current = None;
-            }
-            let Some((layout, span)) = self.later.pop_front() else { return Ok(None) };
-            let (store, key) = (self.store.clone(), self.key.clone());
-            self.current = Some(PayloadReader::new(store, key, layout, span, self.turn.clone()));
-            // What follows belongs to an answer that has begun.
-            self.turn.has_begun = true;
-            if self.kept.is_none() {
-                return self.first().await;
-            }
         }
     }
 }

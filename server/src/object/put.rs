@@ -8,14 +8,17 @@ use basalt_net::mailbox::Mailbox;
 use futures_util::future::join;
 
 use super::api::{Bucket, Condition, Put, Source, StorageClass, Written};
+use super::bucket::encryption::DefaultEncryption;
 use super::bucket::quota::replaced_bytes;
+use super::encryption::envelope::ObjectKey;
+use super::encryption::enveloped;
 use super::error::Result;
 use super::home::Home;
 use super::key::head::KeyRead;
 use super::key::register::Write;
 use super::metadata::{encode_checksums, encode_metadata};
 use super::payload::layout;
-use super::payload::stage::{self, Staged};
+use super::payload::stage::Staged;
 use super::store::{Place, Store};
 use super::version::annex::check_annex;
 use super::version::{VersionName, Which};
@@ -25,7 +28,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.put_annexed(put, Annex::default(), body).await
     }
 
-    /// As [`Self::put`], of a version that brings more along. The body is stored as it is, whatever its transform.
+    /// As [`Self::put`], of a version that brings more along.
     /// An id that a version of the key has already fails the write as a condition does.
     pub async fn put_annexed(
         &self,
@@ -41,6 +44,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let looked = self.at_home_to_write(&put.bucket, &put.key, look).await?;
         let (home, bucket, key, before) = looked;
         let versioning = bucket.versioning_of(&put.key);
+        let wanted = self.wanted(bucket.encryption.as_ref().map(DefaultEncryption::asked));
+        let object_key = self.new_key(home.place.set, wanted).await?;
+        let envelope = object_key.as_ref().map(|key| key.envelope.clone());
+        let annex = enveloped(annex, envelope.as_ref());
         if !annex.is_empty() || bucket.lock.is_some() {
             self.require_upgraded(home.place.set, "a version with an annex")?;
             check_annex(&annex, versioning)?;
@@ -49,12 +56,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let room = self.claim_room(bucket.quota(), put.size.saturating_sub(replaced)).await?;
 
         let operation = OperationId(self.runtime().random_u128());
-        let layout = self.layout(operation, home.place, put.class, put.size, 0, &before)?;
-        let staged = match layout {
-            Some(layout) => stage::stage(self, &key, operation, layout, body).await?,
-            None => stage::stage_nothing(self, body).await?,
-        };
+        let bytes = ObjectKey::payload_bytes(object_key.as_ref(), put.size);
+        let layout = self.layout(operation, home.place, put.class, bytes, 0, &before)?;
+        let staged = self.stage_body((&key, operation), layout, object_key.as_ref(), body).await?;
         let mut fields = Fields { annex, ..self.version_fields(operation, &put, &staged) };
+        if envelope.as_ref().is_some_and(|envelope| envelope.is_of_customer()) {
+            // That of a few bytes is as good as the bytes.
+            fields.checksums.clear();
+        }
         if let Some(lock) = bucket.lock {
             fields.annex.protection = lock.protection(fields.annex.protection, fields.modified_ms);
         }
@@ -68,7 +77,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let name = decided.and_then(|(slot, record)| shown_name(slot, &record));
         let (etag, version, size) = (fields.etag, fields.version, fields.size);
         let (modified_ms, tags) = (fields.modified_ms, put.tags);
-        Ok(Written { etag, version, name, checksums: staged.checksums, size, modified_ms, tags })
+        let checksums = staged.checksums;
+        Ok(Written { etag, version, name, checksums, size, modified_ms, tags, envelope })
     }
 
     /// How the one payload of `operation` will be spread, given which drives answered a moment ago; `None` where there

@@ -19,6 +19,7 @@ use super::bucket::Unfinished;
 use super::bucket::confirmed::Confirmed;
 use super::bucket::quota;
 use super::bucket::rules::{Edition, Editions};
+use super::encryption::{Asked, KeyOfObjects};
 use super::error::{Error, Result};
 use super::expiry::ExpiryCounts;
 use super::home::{Homes, Right};
@@ -62,6 +63,8 @@ pub struct ClassParity {
 pub struct Store<M: Mailbox, R: Runtime> {
     core: Rc<Core<M, R>>,
     right: Right,
+    /// What the request says about encryption for which this clone was made.
+    asked: Option<Rc<Asked>>,
 }
 
 impl<M: Mailbox, R: Runtime> Clone for Store<M, R> {
@@ -92,6 +95,7 @@ struct Core<M, R> {
     confirmed: RefCell<Confirmed>,
     quotas: quota::Known,
     editions: Editions,
+    key_of_objects: KeyOfObjects,
     expiry: RefCell<ExpiryCounts>,
     settled: Cell<(u64, Moment)>,
     ending: RefCell<Ending>,
@@ -161,6 +165,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             confirmed: RefCell::new(Confirmed::new(sets)),
             quotas: quota::Known::default(),
             editions: Editions::default(),
+            key_of_objects: KeyOfObjects::default(),
             expiry: RefCell::default(),
             settled: Cell::default(),
             ending: RefCell::default(),
@@ -169,7 +174,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             reading: Admission::new(deployment.admitted_bytes_max),
             gathering: Admission::new(deployment.admitted_bytes_max / GATHERED_PART),
         };
-        Self { core: Rc::new(core), right: Right::System }
+        Self { core: Rc::new(core), right: Right::System, asked: None }
     }
 
     /// By which it takes steps on keys.
@@ -177,7 +182,19 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.right
     }
     pub(super) fn by_right(&self, right: Right) -> Self {
-        Self { core: self.core.clone(), right }
+        Self { core: self.core.clone(), right, asked: self.asked.clone() }
+    }
+
+    /// For one request: what it writes is encrypted as it has asked, and what it reads is opened with its key.
+    #[must_use]
+    pub fn under(&self, asked: Option<Asked>) -> Self {
+        Self { core: self.core.clone(), right: self.right, asked: asked.map(Rc::new) }
+    }
+    pub(super) fn asked(&self) -> Option<&Asked> {
+        self.asked.as_deref()
+    }
+    pub(super) fn key_of_objects(&self) -> &KeyOfObjects {
+        &self.core.key_of_objects
     }
 
     pub fn runtime(&self) -> &R {

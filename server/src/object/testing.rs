@@ -229,3 +229,17 @@ pub(crate) async fn free_orphans(store: &Store<TestMailbox, SimRuntime>) {
         }
     }
 }
+
+/// The payloads of an object as they are on the drives.
+pub(crate) async fn stored(
+    store: &Store<TestMailbox, SimRuntime>,
+    bucket: &str,
+    key: &bytes::Bytes,
+) -> Vec<u8> {
+    let object = store.object(bucket, key, None, false).await.expect("it is there");
+    let mut stored = Vec::new();
+    for layout in store.parts_payloads(&object.key, &object.record).await.expect("all is well") {
+        stored.extend(store.whole_payload(&object.key, &layout).await.expect("all is well"));
+    }
+    stored
+}

@@ -14,7 +14,7 @@ mod shown;
 pub(super) mod upload_list;
 pub(super) mod upload_sweep;
 
-use basalt_engine::record::{Annex, Fields, Kind, PayloadForm, Protection, Record};
+use basalt_engine::record::{Annex, Fields, Kind, PayloadForm, Protection, Record, Transform};
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot};
@@ -22,8 +22,10 @@ use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::api::{Algorithm, Condition, StorageClass, UploadChecksum, Versioning};
+use super::bucket::encryption::DefaultEncryption;
 use super::bucket::lock::Lock;
 use super::bucket::quota::Quota;
+use super::encryption::envelope::Envelope;
 use super::error::{Error, Result};
 use super::home::Home;
 use super::key::head::KeyRead;
@@ -44,6 +46,9 @@ pub(super) struct Upload {
     pub attributes: Bytes,
     /// What was asked for the object to be. It stands in the annex of the upload's record, and protects nothing there.
     pub protection: Protection,
+    /// Of the object to be, where that is encrypted. It stands in the annex too, and only there: beside the object's record
+    /// there is no room for it.
+    pub envelope: Option<Envelope>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,6 +87,11 @@ impl Upload {
         matches!(self.state, State::Open | State::Completing(..))
     }
 
+    /// That of all its parts.
+    pub(super) fn transform(&self) -> Transform {
+        if self.envelope.is_some() { Transform::Encrypted } else { Transform::None }
+    }
+
     /// State (u8), class (u8), algorithm (u8, 0: none), composite (u8), record length (u32), base
     /// (slot: generation u32, sequence u32, 0.0: the key was absent; operation u128), then the
     /// record, or the attributes while there is none. What is completed has its slot in the place of the
@@ -97,7 +107,8 @@ impl Upload {
         };
         let none = Certificate { slot: Slot::default(), operation: OperationId(0) };
         let base = base.unwrap_or(none);
-        let record: &[u8] = record.map_or(&[], |record| record.bytes());
+        let record = record.map(|record| with_wrapped_key(record, Bytes::new()));
+        let record: &[u8] = record.as_ref().map_or(&[], |record| record.bytes());
         out.put_u8(state);
         out.put_u8(self.class as u8);
         out.put_u8(self.checksum.map_or(0, |checksum| checksum.algorithm as u8));
@@ -134,10 +145,15 @@ impl Upload {
             return None;
         }
         let object = bytes.split_to(length);
+        let Annex { protection, wrapped_key, .. } = record.annex();
+        let envelope = match wrapped_key.is_empty() {
+            true => None,
+            false => Some(Envelope::decode(&wrapped_key)?),
+        };
         let (state, attributes) = match state {
             1 => (State::Open, bytes),
             2 | 3 => {
-                let object = Record::decode(object).ok()?;
+                let object = with_wrapped_key(&Record::decode(object).ok()?, wrapped_key);
                 let attributes = object.metadata();
                 let is_completed = state == 3;
                 let state = match is_completed {
@@ -148,7 +164,16 @@ impl Upload {
             }
             _ => return None,
         };
-        Some(Self { state, class, checksum, attributes, protection: record.annex().protection })
+        Some(Self { state, class, checksum, attributes, protection, envelope })
+    }
+}
+
+fn with_wrapped_key(record: &Record, wrapped_key: Bytes) -> Record {
+    match record.annex() {
+        annex if annex.wrapped_key == wrapped_key => record.clone(),
+        annex => {
+            Record::encode(&Fields { annex: Annex { wrapped_key, ..annex }, ..record.fields() })
+        }
     }
 }
 
@@ -161,6 +186,7 @@ pub(super) struct UploadPlace {
     pub versioning: Versioning,
     pub quota: Quota,
     pub lock: Lock,
+    pub encryption: Option<DefaultEncryption>,
     pub object: Key,
     pub upload: Key,
     /// Parts' keys begin with this.
@@ -176,6 +202,7 @@ impl UploadPlace {
             versioning: Versioning::Unset,
             quota: Quota { bucket: incarnation, bytes_max: None },
             lock: Lock::default(),
+            encryption: None,
             object: Key::new(Keyspace::Objects, incarnation, key),
             upload: Key::new(Keyspace::Uploads, incarnation, &name),
             parts: Key::new(Keyspace::Parts, incarnation, &name),
@@ -270,7 +297,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let home = self.home_to_write(bucket, key).await?;
         let names = UploadPlace::new(home.place, found.incarnation, key, id);
         let (versioning, quota) = (found.versioning_of(key), found.quota());
-        Ok((home, UploadPlace { versioning, quota, lock: found.lock.unwrap_or_default(), ..names }))
+        let (lock, encryption) = (found.lock.unwrap_or_default(), found.encryption);
+        Ok((home, UploadPlace { versioning, quota, lock, encryption, ..names }))
     }
 
     pub(super) async fn upload_value(&self, names: &UploadPlace) -> Result<(KeyRead, Upload)> {
@@ -292,7 +320,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     pub(super) fn upload_record(&self, upload: &Upload) -> Record {
-        let annex = Annex { protection: upload.protection, ..Annex::default() };
+        let wrapped_key =
+            upload.envelope.as_ref().map(Envelope::bytes).cloned().unwrap_or_default();
+        let annex = Annex { protection: upload.protection, wrapped_key, ..Annex::default() };
         Record::encode(&Fields { annex, ..self.system_record(upload.encode()).fields() })
     }
 

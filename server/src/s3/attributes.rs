@@ -345,6 +345,7 @@ mod tests {
     fn object(size: u64) -> ObjectInfo {
         ObjectInfo {
             protection: Default::default(),
+            envelope: None,
             operation: OperationId(1),
             size,
             etag: Etag { md5: [0xab; 16], parts: 0 },

@@ -9,7 +9,7 @@ mod headers;
 mod limits;
 mod links;
 mod listings;
-mod open_ends;
+pub(super) mod open_ends;
 mod overwrites;
 mod pauses;
 mod quotas;

@@ -19,13 +19,13 @@ use super::request::{Request, check_bucket_name, check_key};
 use super::target::decode;
 use super::versioning::{parse_name, set_written_version};
 use super::xml::Writer;
-use super::{Server, date, tagging};
+use super::{Server, date, encryption, tagging};
 use crate::events::{Kind, Version};
 use crate::object::ObjectBody;
 use crate::object::error::SourceError;
 use crate::object::{
-    self, Algorithm, Body, Checksum, Hasher, ObjectInfo, Put, Source, Span, Sums, UploadChecksum,
-    VersionName, Written,
+    self, Algorithm, Body, Checksum, Hasher, ObjectInfo, Put, Source, Span, Store, Sums,
+    UploadChecksum, VersionName, Written,
 };
 
 /// Where a copy comes from.
@@ -51,6 +51,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let condition = attributes::write_condition(headers)?;
         let algorithm = checksum::algorithm_of_copy(headers)?;
         let annex = self.annex_asked(request.bucket(), headers).await?;
+        let store = self.store_to_write(headers)?;
         let is_same = origin.bucket == request.bucket() && origin.key == *request.key();
         let (info, body) = self.open(&authorized, origin, headers, None).await?;
         if !replaces_tags && !info.tags.is_empty() {
@@ -59,7 +60,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
         }
         // A former version of itself becomes the current one.
-        if is_same && origin.version.is_none() && !replaces && !replaces_tags && class == info.class
+        let is_same = is_same && origin.version.is_none();
+        let is_described_anew = replaces || replaces_tags || class != info.class;
+        let is_encrypted_anew = encryption::is_spoken_of(headers) || info.envelope.is_some();
+        if is_same
+            && !is_described_anew
+            && !is_encrypted_anew
+            && !store.encrypts(request.bucket()).await?
         {
             let text = "This copy request is illegal because it is trying to copy an object to itself \
                         without changing the object's metadata, storage class, website redirect \
@@ -82,13 +89,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         let kept = algorithm.or(info.checksums.first().map(|checksum| checksum.algorithm));
         let mut copied = Copied::new(body, kept.unwrap_or(Algorithm::DEFAULT));
-        let written = self.store().put_annexed(put, annex, &mut copied).await;
+        let written = store.put_annexed(put, annex, &mut copied).await;
         let written = written.map_err(|error| copied.cause(error))?;
         self.announce(request, Kind::Copy, || {
             Version::written(&written, metadata().unwrap_or_default())
         });
         let mut answer = self.copied("CopyObjectResult", &written, &info);
         set_written_version(&mut answer, written.name);
+        encryption::tell(&mut answer, written.envelope.as_ref(), headers);
         self.tell_written_expiry(&mut answer, request, &written).await;
         Ok(answer)
     }
@@ -108,9 +116,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         check_size(size)?;
         let sum = upload.checksum.unwrap_or(UploadChecksum::DEFAULT);
         let mut copied = Copied::new(body, sum.algorithm);
-        let written = self.store().put_part(bucket, key, id, number, size, &mut copied).await;
+        let written = self
+            .store_to_write(&request.headers)?
+            .put_part(bucket, key, id, number, size, &mut copied)
+            .await;
         let written = written.map_err(|error| copied.cause(error))?;
-        Ok(self.copied("CopyPartResult", &written, &info))
+        let mut answer = self.copied("CopyPartResult", &written, &info);
+        encryption::tell(&mut answer, written.envelope.as_ref(), &request.headers);
+        Ok(answer)
     }
 
     /// The object to copy, and the bytes of `range`, once the conditions on it hold.
@@ -123,9 +136,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<(ObjectInfo, Option<ObjectBody<M, R>>), Failure> {
         let conditions = ReadConditions::of_copy(headers)?;
         let Origin { bucket, key, version } = origin;
+        let store = self.store_to_copy_from(headers)?;
         let mut exchanges = 0;
         loop {
-            let (info, body) = self.find_source(authorized, origin, &conditions, range).await?;
+            let (info, body) =
+                Self::find_source(&store, authorized, origin, &conditions, range).await?;
             let Some(mut body) = body else { return Ok((info, None)) };
             // It is read when there is room to write it. Whether it can be is seen then.
             exchanges += 1;
@@ -139,7 +154,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     async fn find_source(
-        &self,
+        store: &Store<M, R>,
         authorized: &Authorized,
         origin: &Origin,
         conditions: &ReadConditions<'_>,
@@ -147,6 +162,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<(ObjectInfo, Option<ObjectBody<M, R>>), Failure> {
         let mut refusal = None;
         let select = |info: &ObjectInfo| {
+            if let Err(error) = store.check_key(info.envelope.as_ref()) {
+                refusal = Some(error.into());
+                return None;
+            }
             if conditions.check(info) != Verdict::Holds {
                 let text = "A condition on the source of the copy does not hold.";
                 refusal = Some(Failure::new(Code::PreconditionFailed, text));
@@ -159,7 +178,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             range.or((info.size > 0).then_some(Span { start: 0, end: info.size }))
         };
-        let source = self.store().get(&origin.bucket, &origin.key, origin.version, select).await;
+        let source = store.get(&origin.bucket, &origin.key, origin.version, select).await;
         let (info, body) = source.map_err(|error| match error {
             object::Error::IsMarker { .. } => {
                 let text = "The source of a copy must not be a delete marker.";

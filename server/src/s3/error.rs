@@ -169,6 +169,7 @@ codes! {
     InvalidToken = 400 "InvalidToken",
     InvalidUri = 400 "InvalidURI",
     KeyTooLong = 400 "KeyTooLongError",
+    KmsKeyNotFound = 400 "KMS.NotFoundException",
     MalformedPolicy = 400 "MalformedPolicy",
     MalformedPost = 400 "MalformedPOSTRequest",
     MalformedTrailer = 400 "MalformedTrailerError",
@@ -304,6 +305,7 @@ impl From<object::Error> for Failure {
             }
             E::NotUpgraded { .. } => with_text(Code::ServiceUnavailable),
             E::Transformed { .. } => with_text(Code::NotImplemented),
+            E::Encryption(fault) => fault.clone().into(),
             // `mc` knows it by this text.
             E::Protected { .. } => Failure::told(
                 Code::AccessDenied,
@@ -321,6 +323,32 @@ impl From<object::Error> for Failure {
             E::Body(source) => source.clone().into(),
             E::Busy | E::BucketClosing | E::Moved => with_text(Code::SlowDown),
         }
+    }
+}
+
+impl From<object::EncryptionFault> for Failure {
+    fn from(fault: object::EncryptionFault) -> Self {
+        use object::EncryptionFault as F;
+        let reason = sentence(&fault.to_string());
+        let (code, text) = match fault {
+            F::NoMasterKey => {
+                (Code::NotImplemented, "Server side encryption specified but KMS is not configured")
+            }
+            F::KeyLacks => (
+                Code::InvalidRequest,
+                "The object was stored using a form of Server Side Encryption. The correct parameters must be \
+                 provided to retrieve the object.",
+            ),
+            F::InVain => (
+                Code::InvalidRequest,
+                "The encryption parameters are not applicable to this object.",
+            ),
+            F::WrongKey => (Code::AccessDenied, "Access Denied."),
+            F::OtherMasterKey { .. } => return Self::new(Code::KmsKeyNotFound, reason),
+            F::WrappedOtherwise => return Self::new(Code::ServiceUnavailable, reason),
+            F::Altered => return Self::new(Code::InternalError, reason),
+        };
+        Self::told(code, text, reason)
     }
 }
 

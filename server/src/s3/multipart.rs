@@ -17,7 +17,7 @@ use super::request::Request;
 use super::versioning::set_written_version;
 use super::watch::Watch;
 use super::xml::{self, Element, Writer, malformed};
-use super::{Server, checksum, tagging};
+use super::{Server, checksum, encryption, tagging};
 use crate::object::{Algorithm, Checksum, Claims, NewUpload, PartName, Written};
 
 /// Parts are numbered from 1.
@@ -39,12 +39,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             protection: self.annex_asked(request.bucket(), headers).await?.protection,
         };
         let (bucket, key) = (request.bucket(), request.key());
-        let id = self.store().create_upload(bucket, key, new).await?;
+        let (id, envelope) = self.store_to_write(headers)?.begin_upload(bucket, key, new).await?;
         let mut xml = Writer::s3("InitiateMultipartUploadResult");
         xml.text("Bucket", bucket);
         xml.text("Key", &String::from_utf8_lossy(key));
         xml.text("UploadId", &id);
         let mut answer = answer::xml(xml.finish());
+        encryption::tell(&mut answer, envelope.as_ref(), headers);
         if let Some(sum) = sum {
             let name = HeaderName::from_static("x-amz-checksum-algorithm");
             answer::set(&mut answer, name, sum.algorithm.name());
@@ -76,8 +77,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         let size = checked_size(&expected)?;
         let mut body = RequestBody::new(body, watch, expected);
-        let written = self.store().put_part(bucket, key, id, number, size, &mut body).await?;
-        Ok(written_answer(&written))
+        let store = self.store_to_write(&request.headers)?;
+        let written = store.put_part(bucket, key, id, number, size, &mut body).await?;
+        let mut answer = written_answer(&written);
+        encryption::tell(&mut answer, written.envelope.as_ref(), &request.headers);
+        Ok(answer)
     }
 
     pub(super) async fn complete_upload<B: Body<Data = Bytes> + Unpin>(
@@ -99,6 +103,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let location = self.location(&request.headers, bucket, key);
         let mut answer = answer::xml(completion(request, &location, &written));
         set_written_version(&mut answer, written.name);
+        encryption::tell(&mut answer, written.envelope.as_ref(), &request.headers);
         self.tell_written_expiry(&mut answer, request, &written).await;
         Ok(answer)
     }

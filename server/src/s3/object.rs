@@ -16,7 +16,7 @@ use super::error::{Code, Failure};
 use super::request::Request;
 use super::versioning::{DELETE_MARKER, set_version, set_written_version, version_asked};
 use super::watch::Watch;
-use super::{Server, checksum, tagging};
+use super::{Server, checksum, encryption, tagging};
 use crate::events::{Kind, Version};
 use crate::object::{Checksum, Condition, Deleted, Deletion, Error, Put, Written};
 
@@ -43,18 +43,20 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             condition: attributes::write_condition(&request.headers)?,
         };
         let annex = self.annex_asked(&put.bucket, &request.headers).await?;
+        let store = self.store_to_write(&request.headers)?;
         let mut body = RequestBody::new(body, watch, expected);
         let written = match is_open {
             true => {
                 self.check_prospect(&put).await?;
-                self.store().put_in_pieces(put, annex.protection, &mut body).await?
+                store.put_in_pieces(put, annex.protection, &mut body).await?
             }
-            false => self.store().put_annexed(put, annex, &mut body).await?,
+            false => store.put_annexed(put, annex, &mut body).await?,
         };
         self.announce(request, Kind::Put, || {
             Version::written(&written, attributes::metadata(&request.headers).unwrap_or_default())
         });
         let mut answer = written_answer(&written);
+        encryption::tell(&mut answer, written.envelope.as_ref(), &request.headers);
         self.tell_written_expiry(&mut answer, request, &written).await;
         if !written.checksums.is_empty() {
             set_checksum_type(&mut answer, &written.checksums);

@@ -92,6 +92,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.learn_rules(&mut occasion, bucket).await?;
         self.check_acl(bucket, &headers).await?;
         let annex = self.annex_asked(bucket, &headers).await?;
+        let store = self.store_to_write(&headers)?;
         file.begin(watch).await?;
         if let Some(policy) = &policy {
             policy.check_length(file.size())?;
@@ -108,7 +109,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             condition: Condition::None,
         };
         let mut source = RequestBody::new(&mut file, watch, expected);
-        let written = self.store().put_annexed(put, annex, &mut source).await;
+        let written = store.put_annexed(put, annex, &mut source).await;
         drop(source);
         match (written, file.fault()) {
             (Ok(written), _) => {
@@ -123,7 +124,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                     },
                 );
                 let location = self.location(request, bucket, key.as_bytes());
-                Ok(posted(&form, bucket, &key, location, &written))
+                let mut answer = posted(&form, bucket, &key, location, &written);
+                super::encryption::tell(&mut answer, written.envelope.as_ref(), &headers);
+                Ok(answer)
             }
             (Err(_), Some(fault)) => Err(fault),
             (Err(error), None) => Err(error.into()),

@@ -16,7 +16,7 @@ use super::object::{set_checksum_type, set_checksums};
 use super::request::Request;
 use super::versioning::{set_version, version_asked};
 use super::xml::Writer;
-use super::{Server, checksum, date};
+use super::{Server, checksum, date, encryption};
 use crate::events::{Kind, Version};
 use crate::object::{self, ObjectBody, ObjectInfo, ObjectPart, Span, StorageClass, VersionName};
 
@@ -127,18 +127,20 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// why nothing is.
     async fn find(&self, request: &Request, asked: &Asked<'_>) -> Result<Found<M, R>, Failure> {
         let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
+        let store = self.store_to_read(&request.headers)?;
         let mut sent = None;
         let mut select = |info: &ObjectInfo, parts: &[ObjectPart]| {
-            let selected = asked.select(info, parts);
+            let has_key = store.check_key(info.envelope.as_ref()).map_err(Failure::from);
+            let selected = has_key.and_then(|()| asked.select(info, parts));
             let span = selected.as_ref().ok().and_then(|sent| sent.span(info));
             sent = Some(selected);
             span
         };
         let (info, parts, body) = match asked.part {
-            Some(_) => self.store().get_with_parts(bucket, key, version, select).await?,
+            Some(_) => store.get_with_parts(bucket, key, version, select).await?,
             None => {
                 let select = |info: &ObjectInfo| select(info, &[]);
-                let (info, body) = self.store().get(bucket, key, version, select).await?;
+                let (info, body) = store.get(bucket, key, version, select).await?;
                 (info, Vec::new(), body)
             }
         };
@@ -158,6 +160,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             None => (self.store().head(bucket, key, version).await?, Vec::new()),
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
+        self.store_to_read(&request.headers)?.check_key(info.envelope.as_ref())?;
         let sent = asked.select(&info, &parts)?;
         let mut answer = asked.head_of_answer(&info, &parts, sent)?;
         self.tell_protection(&mut answer, request, &authorized, info.protection).await;
@@ -185,6 +188,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             false => (self.store().head(bucket, key, version).await?, Vec::new()),
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
+        self.store_to_read(&request.headers)?.check_key(info.envelope.as_ref())?;
         self.announce(request, Kind::Attributes, || Version::read(&info));
         let mut answer = answer::xml(wanted.document(&info, &parts));
         answer::set(&mut answer, LAST_MODIFIED, &date::http(info.modified_ms));
@@ -390,6 +394,7 @@ impl<'a> Asked<'a> {
             answer::set(&mut answer, name, &info.etag.parts.to_string());
         }
         self.set_checksums(&mut answer, info, parts, sent);
+        encryption::tell(&mut answer, info.envelope.as_ref(), &self.request.headers);
         Ok(answer)
     }
 

@@ -364,6 +364,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 Ok(answer::empty(StatusCode::OK))
             }
             Operation::DeleteLifecycle => self.delete_lifecycle(request, authorized).await,
+            Operation::GetEncryption => self.get_encryption(request, authorized).await,
+            Operation::PutEncryption => {
+                let document = document(request, authorized, body, watch).await?;
+                self.set_encryption(request.bucket(), &document).await?;
+                Ok(answer::empty(StatusCode::OK))
+            }
+            Operation::DeleteEncryption => self.delete_encryption(request, authorized).await,
             Operation::GetLock => self.get_lock(request, authorized).await,
             Operation::PutLock => {
                 self.put_lock(request, &document(request, authorized, body, watch).await?).await

@@ -109,6 +109,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let Admitted { asker, payload } = admitted;
         asker.check_hope()?;
         let annex = self.annex_asked(request.bucket(), &request.headers).await?;
+        self.store_to_write(&request.headers)?;
         let plan = Plan::of(request, annex)?;
         self.check_acl(plan.bucket, &request.headers).await?;
         let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
@@ -179,7 +180,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let what = (Kind::Put, plan.bucket, &key[..]);
         let metadata =
             if self.is_wanted(occasion, what) { put.metadata.clone() } else { Vec::new() };
-        let written = self.store().put_annexed(put, plan.annex.clone(), content).await?;
+        let store = self.store_to_write(headers).expect("that was checked at the beginning");
+        let written = store.put_annexed(put, plan.annex.clone(), content).await?;
         self.announce_of((occasion, headers), what, || Version::written(&written, metadata));
         Ok(())
     }

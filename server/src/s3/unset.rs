@@ -96,7 +96,6 @@ fn nothing_set(unset: Unset, id: Option<&str>) -> Result<String, Failure> {
         Unset::RequestPayment => {
             return Ok(one("RequestPaymentConfiguration", "Payer", "BucketOwner"));
         }
-        Unset::Encryption => Code::ServerSideEncryptionConfigurationNotFound,
         Unset::Replication => Code::ReplicationConfigurationNotFound,
         Unset::Website => Code::NoSuchWebsiteConfiguration,
     };
@@ -199,7 +198,7 @@ mod tests {
     #[test]
     fn what_is_not_set_can_be_removed_and_not_set() {
         let world = world();
-        for name in ["encryption", "replication", "website"] {
+        for name in ["replication", "website"] {
             let target = format!("/bucket?{name}");
             assert_eq!(world.ask("DELETE", &target, &[], b"").status, 204, "{name}");
             let absent = world.ask("DELETE", &format!("/absent?{name}"), &[], b"");

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use basalt_engine::seam::{Clock, Spawn};
 
 use super::*;
-use crate::identity::WrappingKeys;
 use crate::object::testing::{DRIVES, TestStore};
+use crate::wrapping::WrappingKeys;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 

@@ -5,6 +5,7 @@ use basalt_engine::record::Record;
 use basalt_engine::units::Incarnation;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use super::encryption::DefaultEncryption;
 use super::exempt::Exempt;
 use super::lock::Lock;
 use super::rules::Edition;
@@ -20,7 +21,7 @@ pub(super) enum State {
 
 /// What a bucket's record holds: incarnation (u64), created (u64), state (u8), versioning (u8; it may
 /// lack, which is unset). Where there is more to say: what (u8, the flags below), the quota in bytes
-/// (u64), the lock, the edition of its lifecycle rules (u64), and the prefixes of keys that are exempt from versioning.
+/// (u64), the lock, the edition of its lifecycle rules (u64), its encryption, and the prefixes of keys that are exempt from versioning.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Value {
     pub incarnation: Incarnation,
@@ -31,6 +32,7 @@ pub(super) struct Value {
     pub quota_bytes: Option<u64>,
     pub lock: Option<Lock>,
     pub rules: Option<Edition>,
+    pub encryption: Option<DefaultEncryption>,
 }
 
 const VALUE_BYTES: usize = 17;
@@ -39,6 +41,7 @@ const FOLDERS: u8 = 1;
 const QUOTA: u8 = 2;
 const LOCK: u8 = 4;
 const RULES: u8 = 8;
+const ENCRYPTION: u8 = 32;
 /// The class of a record that says "closing" of a bucket that is opening. A node of the first release takes a bucket
 /// in a state that it does not know for deleted; this way it leaves it to whoever is at it.
 pub(super) const OPENING_CLASS: u8 = 1;
@@ -53,7 +56,8 @@ impl Value {
         let said = if self.exempt.folders { FOLDERS } else { 0 }
             | if self.quota_bytes.is_some() { QUOTA } else { 0 }
             | if self.lock.is_some() { LOCK } else { 0 }
-            | if self.rules.is_some() { RULES } else { 0 };
+            | if self.rules.is_some() { RULES } else { 0 }
+            | if self.encryption.is_some() { ENCRYPTION } else { 0 };
         if said != 0 || !self.exempt.prefixes.is_empty() {
             out.put_u8(said);
             if let Some(bytes) = self.quota_bytes {
@@ -64,6 +68,9 @@ impl Value {
             }
             if let Some(edition) = self.rules {
                 out.put_u64_le(edition.0);
+            }
+            if let Some(encryption) = &self.encryption {
+                encryption.encode_into(&mut out);
             }
             self.exempt.encode_prefixes_into(&mut out);
         }
@@ -80,6 +87,7 @@ impl Value {
             quota_bytes: self.quota_bytes,
             lock: self.lock,
             rules: self.rules,
+            encryption: self.encryption.clone(),
         }
     }
 
@@ -103,7 +111,7 @@ impl Value {
         };
         let (incarnation, created_ms) = (Incarnation(word(0)), word(8));
         let (said, mut rest) = rest.split_first().unwrap_or((&0, rest));
-        if said & !(FOLDERS | QUOTA | LOCK | RULES) != 0 {
+        if said & !(FOLDERS | QUOTA | LOCK | RULES | ENCRYPTION) != 0 {
             return None;
         }
         let quota_bytes = match said & QUOTA {
@@ -118,7 +126,21 @@ impl Value {
             0 => None,
             _ => Some(Edition(rest.try_get_u64_le().ok()?)),
         };
+        let encryption = match said & ENCRYPTION {
+            0 => None,
+            _ => Some(DefaultEncryption::take(&mut rest)?),
+        };
         let exempt = Exempt::decode(said & FOLDERS != 0, rest)?;
-        Some(Self { incarnation, created_ms, state, versioning, exempt, quota_bytes, lock, rules })
+        Some(Self {
+            incarnation,
+            created_ms,
+            state,
+            versioning,
+            exempt,
+            quota_bytes,
+            lock,
+            rules,
+            encryption,
+        })
     }
 }

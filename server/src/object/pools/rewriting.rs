@@ -136,6 +136,7 @@ impl<M: Mailbox, R: Runtime> Rewriting<'_, M, R> {
             checksum: None,
             attributes: Bytes::new(),
             protection: Default::default(),
+            envelope: None,
         };
         let record = store.system_record(upload.encode());
         let write = Write::staged(names.upload.clone(), record, Condition::Absent, &before, None);

@@ -25,7 +25,10 @@ use crate::object::api::{
     Algorithm, Checksum, Claims, Condition, NewUpload, PartName, Source, StorageClass, UploadInfo,
     Versioning, Written,
 };
+use crate::object::bucket::encryption::DefaultEncryption;
 use crate::object::bucket::quota::replaced_bytes;
+use crate::object::encryption::envelope::{Envelope, ObjectKey};
+use crate::object::encryption::{envelope_of, enveloped};
 use crate::object::error::{Error, Result};
 use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
@@ -64,6 +67,16 @@ pub(super) enum Outcome<'a> {
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Returns the upload id (text for clients).
     pub async fn create_upload(&self, bucket: &str, key: &Bytes, new: NewUpload) -> Result<String> {
+        Ok(self.begin_upload(bucket, key, new).await?.0)
+    }
+
+    /// As [`Self::create_upload`], and the envelope where the object will be encrypted.
+    pub async fn begin_upload(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        new: NewUpload,
+    ) -> Result<(String, Option<Envelope>)> {
         let id = new_id(self.runtime().wall().0, self.runtime().random_u128());
         let (store, names) = self.upload_place(bucket, key, id).await?;
         let attributes = encode_metadata(&new.metadata, &new.tags);
@@ -72,16 +85,16 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if checksum.is_some_and(|checksum| checksum.algorithm > Algorithm::Sha256) {
             store.require_upgraded(names.place.set, "an upload with that checksum")?;
         }
-        store.admit_annex(
-            names.place.set,
-            &Annex { protection, ..Annex::default() },
-            names.versioning,
-        )?;
-        let upload = Upload { state: State::Open, class, checksum, attributes, protection };
+        let wanted = self.wanted(names.encryption.as_ref().map(DefaultEncryption::asked));
+        let envelope = self.new_key(names.place.set, wanted).await?.map(|key| key.envelope);
+        let annex = enveloped(Annex { protection, ..Annex::default() }, envelope.as_ref());
+        store.admit_annex(names.place.set, &annex, names.versioning)?;
+        let upload =
+            Upload { state: State::Open, class, checksum, attributes, protection, envelope };
         let record = store.upload_record(&upload);
         let write = Write::staged(names.upload, record, Condition::Absent, &absent, None);
         store.write_key(names.place.set, write).await?;
-        Ok(id_text(id))
+        Ok((id_text(id), upload.envelope))
     }
 
     /// What is known of an upload that has not ended.
@@ -103,18 +116,23 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         assert!((1..=PART_NUMBER_MAX).contains(&number), "checked by the caller");
         let (store, names) = self.upload_named(bucket, key, id).await?;
         let (_, upload) = store.open_upload(&names).await?;
+        self.check_key(upload.envelope.as_ref())?;
+        let object_key = match &upload.envelope {
+            Some(envelope) => Some(self.key_in(envelope).await?),
+            None => None,
+        };
         // Parts count once they are an object; what could never be one is refused at once.
         let _room = store.claim_room(names.quota, size).await?;
         let part = names.part(number);
         let before = store.read_key(names.place.set, &part).await?;
         let operation = OperationId(store.runtime().random_u128());
         let part_number = u16::try_from(number).expect("checked above");
+        let bytes = ObjectKey::payload_bytes(object_key.as_ref(), size);
         let layout =
-            store.layout(operation, names.place, upload.class, size, part_number, &before)?;
-        let staged = match layout.map(|layout| family::adopt(&names.upload, layout)) {
-            Some(layout) => stage::stage(&store, &part, operation, layout, body).await?,
-            None => stage::stage_nothing(&store, body).await?,
-        };
+            store.layout(operation, names.place, upload.class, bytes, part_number, &before)?;
+        let layout = layout.map(|layout| family::adopt(&names.upload, layout));
+        let staged =
+            store.stage_body((&part, operation), layout, object_key.as_ref(), body).await?;
         let fields = Fields {
             operation,
             version: VersionId(operation.0),
@@ -129,7 +147,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             payloads: staged.layout.into_iter().collect(),
             checksums: encode_checksums(&staged.checksums),
             metadata: Bytes::new(),
-            annex: Default::default(),
+            annex: Annex { transform: upload.transform(), ..Annex::default() },
         };
         let record = Record::encode(&fields);
         let write = Write::staged(part.clone(), record, Condition::None, &before, staged.copy);
@@ -141,7 +159,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         let checksums = staged.checksums;
         let Fields { etag, version, modified_ms, .. } = fields;
-        Ok(Written { etag, version, name: None, checksums, size, modified_ms, tags: Vec::new() })
+        let (tags, envelope) = (Vec::new(), upload.envelope);
+        Ok(Written { etag, version, name: None, checksums, size, modified_ms, tags, envelope })
     }
 
     /// `claims` is what the request states of the whole object, checked against the result. Whoever meets
@@ -423,7 +442,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let invalid = Error::InvalidPart { number: part.number };
             let record = stored.remove(&part.number).ok_or(invalid.clone())?;
             refuse_lost(names.place.set, &record)?;
-            if record.etag().to_string() != part.etag {
+            if record.etag().to_string() != part.etag
+                || record.annex().transform != upload.transform()
+            {
                 return Err(invalid);
             }
             let kept = decode_checksums(record.checksums()).unwrap_or_default();
@@ -463,10 +484,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let size = parts.iter().map(|part| part.record.size()).sum();
         let Shown { etag, checksums, table } = match outcome {
             Outcome::InParts(claims) => Shown::in_parts(upload, parts, size, claims)?,
-            Outcome::Whole { md5, checksums } => {
-                let etag = Etag { md5, parts: 0 };
-                Shown { etag, checksums: checksums.to_vec(), table: None }
-            }
+            Outcome::Whole { md5, checksums } => Shown::whole(upload, parts, md5, checksums),
         };
         let mut payloads = Vec::new();
         for part in parts {
@@ -488,7 +506,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         };
         let modified_ms = self.runtime().wall().0;
         let protection = names.lock.protection(upload.protection, modified_ms);
-        let annex = Annex { protection, ..Annex::default() };
+        let annex = enveloped(Annex { protection, ..Annex::default() }, upload.envelope.as_ref());
         self.admit_annex(names.place.set, &annex, names.versioning)?;
         Ok(Record::encode(&Fields {
             operation,
@@ -575,5 +593,6 @@ fn written(record: &Record, slot: Slot) -> Written {
         size: record.size(),
         modified_ms: record.modified_ms(),
         tags: decode_metadata(record.metadata()).unwrap_or_default().1,
+        envelope: envelope_of(&record.annex()).unwrap_or_default(),
     }
 }

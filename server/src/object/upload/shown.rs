@@ -38,8 +38,6 @@ impl Shown {
         size: u64,
         claims: &Claims,
     ) -> Result<Self> {
-        let mut md5 = Md5::new();
-        parts.iter().for_each(|part| md5.update(part.record.etag().md5));
         let count = u32::try_from(parts.len()).expect("at most ten thousand");
         let kept: Vec<(u64, Vec<Checksum>)> =
             parts.iter().map(|part| (part.record.size(), part.checksums())).collect();
@@ -47,11 +45,31 @@ impl Shown {
         let kind = upload.checksum.unwrap_or(UploadChecksum::DEFAULT);
         check_claims(claims, upload, size, of_parts)?;
         Ok(Self {
-            etag: Etag { md5: md5.finalize().into(), parts: count },
+            etag: Etag { md5: md5_of(parts), parts: count },
             checksums: of_parts(kind).into_iter().collect(),
             table: Some(parts::encode(&table_of(parts, kind.algorithm))),
         })
     }
+
+    /// As a single PUT of all their bytes would: under a customer's key, nothing that tells of them.
+    pub(super) fn whole(
+        upload: &Upload,
+        parts: &[Part],
+        md5: [u8; 16],
+        checksums: &[Checksum],
+    ) -> Self {
+        let (md5, checksums) = match &upload.envelope {
+            Some(envelope) if envelope.is_of_customer() => (md5_of(parts), Vec::new()),
+            _ => (md5, checksums.to_vec()),
+        };
+        Self { etag: Etag { md5, parts: 0 }, checksums, table: None }
+    }
+}
+
+fn md5_of(parts: &[Part]) -> [u8; 16] {
+    let mut md5 = Md5::new();
+    parts.iter().for_each(|part| md5.update(part.record.etag().md5));
+    md5.finalize().into()
 }
 
 /// What the object remembers of its parts.

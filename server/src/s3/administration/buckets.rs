@@ -14,6 +14,7 @@ use crate::object::{self, Bucket, Versioning};
 use crate::s3::answer::Answer;
 use crate::s3::bucket_policy::POLICY;
 use crate::s3::configuration::Configuration;
+use crate::s3::encryption;
 use crate::s3::error::{Code, Failure};
 use crate::s3::events::Occasion;
 use crate::s3::lock::words::lock_document;
@@ -92,6 +93,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if let Some((_, rules)) = self.store().rules(&bucket.name).await? {
             let text = lifecycle::document::write(&rules);
             documents.push((path(Document::Lifecycle), text.into_bytes()));
+        }
+        if let Some(default) = &bucket.encryption {
+            documents
+                .push((path(Document::Encryption), encryption::document(default).into_bytes()));
         }
         if bucket.quota_bytes.is_some() {
             documents.push((path(Document::Quota), quota::document(bucket.quota_bytes)));
@@ -189,7 +194,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             Document::Notification => self.set_notification(bucket, &text).await,
             Document::Lifecycle => self.set_lifecycle(bucket, &text).await,
-            Document::Encryption => lacks("Encryption by the server"),
+            Document::Encryption => self.set_encryption(bucket, &text).await,
             Document::Quota => Ok(self.store().set_quota(bucket, quota::parse(&text)?).await?),
             Document::ObjectLock => self.import_lock(bucket, &text).await,
             // MinIO writes it of every bucket, and in XML whatever its name says.

@@ -3,11 +3,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::admin::census::{Census, Known};
-use crate::identity::WrappingKeys;
 use crate::object::testing::settle_all;
 use crate::s3::testing::administrator::{ROOT, Signer, ask, put_sealed, send};
 use crate::s3::testing::world::{Response, World, world};
 use crate::s3::testing::{ALICE, CAROL, TestRequest};
+use crate::wrapping::WrappingKeys;
 
 /// Of no body.
 const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";

@@ -133,6 +133,13 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
         Code::NoSuchVersion => get(&format!("/bucket/key?versionId={}", "0".repeat(32))),
         Code::NoSuchWebsiteConfiguration => get("/bucket?website"),
         Code::NotImplemented => put(&[("x-amz-server-side-encryption", "AES256")]),
+        Code::KmsKeyNotFound => {
+            let named = [
+                ("x-amz-server-side-encryption", "aws:kms"),
+                ("x-amz-server-side-encryption-aws-kms-key-id", "other"),
+            ];
+            crate::s3::encryption::tests::keyed().ask("PUT", "/bucket/new", &named, b"data")
+        }
         Code::InvalidBucketState => set_default(world, "<Days>1</Days>"),
         Code::InvalidRetentionPeriod => set_default(world, "<Days>0</Days>"),
         Code::NoSuchObjectLockConfiguration => {

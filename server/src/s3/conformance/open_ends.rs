@@ -34,7 +34,7 @@ fn stream_signed(world: &World, request: TestRequest, data: &[u8]) -> Pipe {
     pipe
 }
 
-fn put(world: &World, request: TestRequest, data: &[u8]) -> Response {
+pub(in crate::s3) fn put(world: &World, request: TestRequest, data: &[u8]) -> Response {
     let pipe = stream(world, request, data);
     pipe.send(b"0\r\n\r\n");
     world.end(pipe)

@@ -4,6 +4,7 @@
 use http::{HeaderMap, Method};
 
 use super::{Operation, SUBRESOURCES};
+use crate::s3::encryption;
 use crate::s3::error::Failure;
 use crate::s3::target::{Parameter, Query, Target};
 use crate::s3::versioning::parse_name;
@@ -34,7 +35,7 @@ const PARAMETERS: [&str; 22] = [
     "versionId",
 ];
 
-/// Headers that ask for more than is there; a star stands for any end.
+/// Headers that ask for more than is there; a star stands for any end. Those of encryption that are known are none of them.
 const HEADERS_NOT_IMPLEMENTED: [&str; 10] = [
     "x-amz-copy-source-server*",
     "x-amz-grant-*",
@@ -83,7 +84,7 @@ pub(in crate::s3) fn refuse_headers(headers: &HeaderMap) -> Result<(), Failure> 
         HEADERS_NOT_IMPLEMENTED.iter().any(|pattern| match pattern.strip_suffix('*') {
             Some(beginning) => name.starts_with(beginning),
             None => name == pattern,
-        })
+        }) && !encryption::is_known(name)
     };
     match headers.keys().map(http::HeaderName::as_str).find(is_refused) {
         Some(name) => Err(Failure::not_implemented(&format!("The header {name}"))),

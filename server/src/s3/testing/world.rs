@@ -19,7 +19,6 @@ use md5::{Digest, Md5};
 use super::{ACCESS, NOW_MS, Pipe, SECRET, TestRequest, users};
 use crate::environment::Environment;
 use crate::events::Listeners;
-use crate::identity::WrappingKeys;
 use crate::object::testing::{DRIVES, TestMailbox, TestStore};
 use crate::object::{Algorithm, Hasher, Store};
 use crate::outgoing::{self, Errand, Unanswered};
@@ -31,6 +30,7 @@ use crate::settings::{Adjustable, Basis};
 use crate::sign_in::ldap::testing::TestDirectory;
 use crate::trace::Onlookers;
 use crate::webhook::Part;
+use crate::wrapping::WrappingKeys;
 
 pub(crate) struct World {
     pub(crate) simulation: Rc<Simulation>,

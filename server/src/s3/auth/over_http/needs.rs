@@ -50,6 +50,8 @@ const CASES: &[Case] = &[
     case(&["PutLifecycleConfiguration"], "PUT", "/bucket?lifecycle"),
     case(&["PutLifecycleConfiguration"], "DELETE", "/bucket?lifecycle"),
     case(&["GetEncryptionConfiguration"], "GET", "/bucket?encryption"),
+    case(&["PutEncryptionConfiguration"], "PUT", "/bucket?encryption"),
+    case(&["PutEncryptionConfiguration"], "DELETE", "/bucket?encryption"),
     case(&["DeleteBucketWebsite"], "DELETE", "/bucket?website"),
     case(&["DeleteBucket"], "DELETE", "/bucket"),
     case(&["GetObject"], "GET", "/bucket/key"),

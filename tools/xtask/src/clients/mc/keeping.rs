@@ -1,4 +1,4 @@
-//! For how long objects are kept: object lock and lifecycle rules, set at one node and seen at another.
+//! How objects are kept, and for how long: encryption, object lock and lifecycle rules, set at one node and seen at another.
 
 use std::time::Duration;
 use std::{fs, thread};
@@ -11,6 +11,25 @@ use super::Mc;
 const LOOKS: u32 = 400;
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);
 const RULES: &str = "--prefix=old/ --noncurrent-expire-newer=1 --expire-days=30";
+
+/// In parts too.
+pub(super) fn encrypt(mc: &Mc<'_>) -> Result<String> {
+    let secret = "not for who has the drives\n".repeat(800_000);
+    fs::write(mc.job.path("secret"), &secret)?;
+    mc.line("mb one/safe")?;
+    mc.line("encrypt set sse-s3 two/safe")?;
+    mc.says("encrypt info three/safe", "sse-s3")?;
+    mc.line("cp secret four/safe/by-default")?;
+    mc.line("encrypt clear one/safe")?;
+    mc.line("cp --enc-kms two/safe=of-the-site secret two/safe/by-name")?;
+    mc.refusal(&["encrypt", "set", "sse-kms", "another", "three/safe"])?;
+    for (key, told) in [("by-default", "SSE-S3"), ("by-name", "SSE-KMS")] {
+        mc.says(&format!("stat three/safe/{key}"), told)?;
+        ensure!(mc.line(&format!("cat one/safe/{key}"))? == secret, "{key} has other bytes");
+    }
+    mc.line("rb --force two/safe")?;
+    Ok(String::new())
+}
 
 pub(super) fn lock(mc: &Mc<'_>) -> Result<String> {
     fs::write(mc.job.path("deed"), "signed")?;

@@ -26,6 +26,7 @@ pub(crate) fn run(job: &Job<'_>, endpoints: &[String; 4], checks: &mut Checks) {
     let nodes = Nodes { mc: &mc, endpoints };
     checks.check("every node tells of all", nodes.tell_of_all());
     checks.check("users and policies hold at every node", nodes.go_by_the_same_users());
+    checks.check("encrypt, and what it encrypts", keeping::encrypt(&mc));
     checks.check("retention and legalhold", keeping::lock(&mc));
     checks.check("ilm rule, and what it expires", keeping::expire(&mc));
     checks.check("settings hold at every node", nodes.go_by_the_same_settings());

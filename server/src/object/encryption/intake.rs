@@ -1,0 +1,107 @@
+//! A body on its way to the drives, encrypted where its object has a key.
+//!
+//! Invariant: signature and checksums are verified of the bytes that the client sent, as for any other body.
+
+use basalt_engine::record::Layout;
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::{Key, OperationId};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+
+use super::envelope::ObjectKey;
+use super::packages::{Packages, Packing, stored_bytes};
+use crate::object::api::{Checksum, Source, Sums};
+use crate::object::error::{Result, SourceError};
+use crate::object::payload::hashing::BodyHash;
+use crate::object::payload::stage::{self, Staged};
+use crate::object::store::Store;
+
+/// So much of a body is kept in the clear until it is hashed, beside other bodies.
+const UNHASHED_BYTES_MAX: u64 = 256 << 10;
+
+impl ObjectKey {
+    /// How long the payload of a body of that size is.
+    pub(in crate::object) fn payload_bytes(key: Option<&Self>, size: u64) -> u64 {
+        if key.is_some() { stored_bytes(size) } else { size }
+    }
+}
+
+impl<M: Mailbox, R: Runtime> Store<M, R> {
+    /// Stages the body of an object or part, whose layout is that of [`ObjectKey::payload_bytes`]. Under a customer's key
+    /// its MD5 is that of what is stored, which tells nothing of the body.
+    pub(in crate::object) async fn stage_body(
+        &self,
+        (key, operation): (&Key, OperationId),
+        layout: Option<Layout>,
+        object_key: Option<&ObjectKey>,
+        body: &mut impl Source,
+    ) -> Result<Staged> {
+        let Some(layout) = layout else { return stage::stage_nothing(self, body).await };
+        let Some(object_key) = object_key else {
+            return stage::stage(self, key, operation, layout, body).await;
+        };
+        let packing = Packing::new(Packages::of(&layout).expect("it was laid out for them"));
+        let hash = Some(self.hashing().begin_for(body));
+        let (pending, sums) = (Bytes::new(), None);
+        let mut encrypted = Box::new(Encrypted {
+            body,
+            object_key,
+            packing,
+            pending,
+            hash,
+            taken: 0,
+            hashed: 0,
+            sums,
+        });
+        let staged = Box::pin(stage::stage(self, key, operation, layout, &mut *encrypted)).await?;
+        Ok(match object_key.envelope.is_of_customer() {
+            true => staged,
+            false => Staged { sums: encrypted.sums.expect("it was taken whole"), ..staged },
+        })
+    }
+}
+
+struct Encrypted<'a, S> {
+    body: &'a mut S,
+    object_key: &'a ObjectKey,
+    packing: Packing,
+    pending: Bytes,
+    /// Of the body as it came, until its end; its sums from then on.
+    hash: Option<BodyHash>,
+    sums: Option<Sums>,
+    taken: u64,
+    hashed: u64,
+}
+
+impl<S: Source> Source for Encrypted<'_, S> {
+    async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
+        while let Some(hash) = &mut self.hash {
+            if !self.pending.is_empty() {
+                if self.packing.is_done() {
+                    return Err(SourceError::TooLong);
+                }
+                if let Some(package) = self.packing.next(&self.object_key.cipher, &mut self.pending)
+                {
+                    return Ok(Some(package));
+                }
+            }
+            if self.taken - self.hashed > UNHASHED_BYTES_MAX {
+                hash.reach(self.taken).await;
+                self.hashed = self.taken;
+            }
+            match self.body.next().await? {
+                Some(bytes) => {
+                    self.taken += bytes.len() as u64;
+                    hash.push(bytes.clone());
+                    self.pending = bytes;
+                }
+                None => self.sums = Some(self.hash.take().expect("it is there").finish().await),
+            }
+        }
+        Ok(None)
+    }
+
+    fn finish(&mut self, _stored: &Sums) -> std::result::Result<Vec<Checksum>, SourceError> {
+        self.body.finish(self.sums.as_ref().ok_or(SourceError::Incomplete)?)
+    }
+}
