@@ -25,6 +25,7 @@ mod scanning;
 pub mod sealed;
 pub mod settings;
 mod storage;
+pub mod targets;
 mod unset;
 mod usage;
 pub mod walk;
@@ -134,6 +135,8 @@ pub enum Asked<'a> {
     OfSettings(settings::Call),
     /// About what buckets are set to.
     OfBuckets(buckets::Call),
+    /// About where buckets are replicated to.
+    OfTargets(targets::Call),
     OfProviders(providers::Call<'a>),
     /// About users, groups, policies or access keys.
     OfIdentities(identities::Call),
@@ -186,7 +189,9 @@ impl<'a> Asked<'a> {
                 let of_master_keys =
                     master_keys::Call::of_older(method, operation).map(Self::OfMasterKeys);
                 let known = of_settings.or(of_identities).or(of_buckets).or(of_providers);
-                let known = known.or(of_master_keys);
+                let known = known
+                    .or(of_master_keys)
+                    .or(targets::Call::of(method, operation).map(Self::OfTargets));
                 known.or(to_look_on).or(of_unset).unwrap_or(Self::Unknown)
             }
         }

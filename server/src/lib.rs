@@ -30,6 +30,7 @@ pub mod placement;
 pub mod policy;
 pub mod refusal;
 pub mod replace;
+pub mod replication;
 mod ring;
 pub mod s3;
 pub mod settings;

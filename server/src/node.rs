@@ -347,7 +347,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     }
     let seen = (overview.clone(), witness, frost);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages);
-    hosts::expire(server.clone(), &store, &shared, &adjusted);
+    hosts::follow_rules(server.clone(), &store, &shared, &adjusted);
     let telling = systemd::tell_forever(gathering.clone(), overview.clone());
     let sampled = (gathering.clone(), overview.clone());
     runtime.spawn(following::follow(store, overview, server.clone(), adjusted));

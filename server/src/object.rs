@@ -20,6 +20,7 @@ mod pools;
 mod purge;
 mod put;
 pub mod repair;
+mod replication;
 pub mod store;
 mod tagging;
 #[cfg(test)]
@@ -47,6 +48,7 @@ pub use pools::payload_home::Followed;
 pub use purge::{Purge, Purged};
 pub use repair::lost::LOST_AFTER;
 pub use repair::settle::Rested;
+pub use replication::{Amendment, Debt, Original, OwedRemoval, Owing, Subject, Sweep};
 pub use store::{ClassParity, Deployment, Place, Store};
 pub use upload::checksums::Hasher;
 pub use upload::multipart::{PART_BYTES_MIN, PART_NUMBER_MAX};

@@ -1,13 +1,16 @@
-//! What this server asks of others over HTTP: of those alone that an operator named, as webhooks and providers of
+//! What this server asks of others over HTTP: of those alone that an operator named, as webhooks, targets of replication and providers of
 //! identities. No redirect is followed, so nobody else is reached by their word, and no answer is read beyond
 //! what its asker takes.
 
-use std::io;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
+use std::task::{Context, Poll};
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use futures_util::stream::{LocalBoxStream, Stream, StreamExt};
 use http::{HeaderMap, Method, StatusCode, Uri};
 
 /// One request.
@@ -18,6 +21,8 @@ pub struct Errand {
     pub to: Uri,
     pub headers: HeaderMap,
     pub body: Bytes,
+    /// In the place of `body`, where that is too long to be at hand.
+    pub flow: Option<Flow>,
     /// A longer answer is a fault.
     pub answer_bytes_max: usize,
     /// For everything, from the look-up of the name to the end of the answer.
@@ -66,3 +71,46 @@ pub struct Destination {
 
 /// Makes lines on one core.
 pub type Dialer = Rc<dyn Fn(Destination) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>>>;
+
+/// A body that is read as it is sent. Clones share it.
+#[derive(Clone)]
+pub struct Flow(Rc<Flowing>);
+
+struct Flowing {
+    pieces: RefCell<LocalBoxStream<'static, Result<Bytes, String>>>,
+    left: Cell<u64>,
+    fault: OnceCell<String>,
+}
+
+impl Flow {
+    /// `pieces` have so many `bytes` together.
+    pub fn new(bytes: u64, pieces: impl Stream<Item = Result<Bytes, String>> + 'static) -> Self {
+        let (pieces, left) = (RefCell::new(pieces.boxed_local()), Cell::new(bytes));
+        Self(Rc::new(Flowing { pieces, left, fault: OnceCell::new() }))
+    }
+
+    /// Bytes that were not taken yet.
+    pub fn left(&self) -> u64 {
+        self.0.left.get()
+    }
+
+    /// Why it broke off, if it has.
+    pub fn fault(&self) -> Option<&str> {
+        self.0.fault.get().map(String::as_str)
+    }
+
+    pub fn poll_piece(&self, task: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
+        let piece = std::task::ready!(self.0.pieces.borrow_mut().poll_next_unpin(task));
+        Poll::Ready(piece.map(|piece| {
+            piece
+                .inspect(|bytes| self.0.left.update(|left| left.saturating_sub(bytes.len() as u64)))
+                .map_err(|fault| io::Error::other(self.0.fault.get_or_init(|| fault).clone()))
+        }))
+    }
+}
+
+impl fmt::Debug for Flow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes to come", self.left())
+    }
+}

@@ -3,8 +3,8 @@
 //! One way in: `connection` runs HTTP/1.1 on a stream; `service` takes each request through
 //! `target` (raw bytes to names), `auth` (who asks, and may they), `operation` (what is asked) to
 //! the operations in `bucket`, `object`, `read`, `copy`, `listing`, `multipart`, `uploads`,
-//! `tagging`, `tarball`, `deletion`, `bucket_policy`, `configuration`, `lock`, `lifecycle`, `encryption`,
-//! `post` (forms) and `unset`. `body` is the
+//! `tagging`, `tarball`, `deletion`, `bucket_policy`, `configuration`, `lock`, `lifecycle`,
+//! `encryption`, `tiers`, `replication`, `post` (forms) and `unset`. `body` is the
 //! only way to a request's bytes; it decodes and verifies. `monitoring` answers health and metrics,
 //! `administration` lets root ask what `crate::admin` tells, `tally` counts, `traced` notes what operators look at.
 //! `events` tells others what requests did.
@@ -53,6 +53,7 @@ mod origins;
 mod post;
 mod post_policy;
 mod read;
+mod replication;
 mod request;
 mod service;
 mod sigv2;
@@ -178,6 +179,7 @@ struct Inner<M: Mailbox, R: Runtime> {
     /// Of the tokens of providers.
     verifier: openid::Verifier<R>,
     directories: ldap::Client<R>,
+    errands: Runner,
     policies: auth::Policies,
     scheme: &'static str,
     public_url: PublicUrl,
@@ -236,6 +238,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             identities,
             verifier,
             directories: ldap::Client::new(runtime.clone(), node.lines),
+            errands: node.errands,
             store,
             runtime,
             gate,

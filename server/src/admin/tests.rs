@@ -50,6 +50,7 @@ fn used() -> Vec<(Bucket, Usage)> {
         quota_bytes,
         lock: None,
         rules: None,
+        replication: None,
         encryption: None,
     };
     vec![

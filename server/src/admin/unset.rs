@@ -21,16 +21,18 @@ const fn refused(path: &'static str, action: Action, why: &'static str) -> Unset
 }
 
 const POOLS_STAY: &str = "Pools are not taken away here. Replace their drives one by one, or copy the buckets to another deployment.";
+const NO_BACKLOG: &str =
+    "The backlog of replication is not listed; `mc replicate status` tells how long it is.";
 const KEYS_MOVE: &str = "Keys move to a new pool until it has its share; that cannot be stopped.";
 
 const QUESTIONS: [Unset; 10] = [
     told("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),
-    told("list-remote-targets", Action::GetBucketTarget, "[]"),
     told("site-replication/info", Action::SiteReplicationInfo, r#"{"enabled":false}"#),
     told("site-replication/status", Action::SiteReplicationInfo, r#"{"Enabled":false}"#),
     told("tier", Action::ListTier, "[]"),
     told("tier-stats", Action::ListTier, "[]"),
     told("top/locks", Action::TopLocksInfo, "[]"),
+    refused("replication/diff", Action::ReplicationDiff, NO_BACKLOG),
     refused("pools/cancel", Action::Decommission, POOLS_STAY),
     refused("pools/decommission", Action::Decommission, POOLS_STAY),
     refused("rebalance/stop", Action::Rebalance, KEYS_MOVE),

@@ -54,6 +54,35 @@ pub struct NamedPolicy {
     pub updated_ms: u64,
 }
 
+/// A bucket of another store that one of this is replicated to, and who this store is there. By the name of its source,
+/// a slash and its id.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RemoteTarget {
+    #[serde(skip)]
+    pub secret: Secret,
+    pub access_key: String,
+    pub arn: String,
+    /// Host and port.
+    pub endpoint: String,
+    pub is_secure: bool,
+    pub bucket: String,
+    pub region: String,
+    /// The longest pause between two tries while it takes nothing.
+    pub pause_max_s: u64,
+    /// The incarnation of the bucket that is replicated.
+    pub source: u64,
+}
+
+impl Kept for RemoteTarget {
+    const FOLDER: &'static str = "remote-target/";
+    fn secret(&self) -> Option<&Secret> {
+        Some(&self.secret)
+    }
+    fn set_secret(&mut self, secret: Secret) {
+        self.secret = secret;
+    }
+}
+
 /// A further key of a user or of root, which may do no more than these: MinIO's service account.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct AccessKey {

@@ -95,9 +95,11 @@ impl Succession {
         let Some(open) = self.0.as_mut().filter(|open| open.current.key == seen.key) else {
             return self.end();
         };
-        // The clocks of two writers may differ.
-        let since_ms =
-            std::mem::replace(&mut open.successor_ms, seen.modified_ms).max(seen.modified_ms);
+        // The clocks of two writers may differ, and a replica may have come before an older one.
+        let since_ms = match std::mem::replace(&mut open.successor_ms, seen.modified_ms) {
+            successor_ms if successor_ms >= seen.modified_ms => successor_ms,
+            _ => open.current.modified_ms.max(seen.modified_ms),
+        };
         let is_due = rules.filter_map(|rule| rule.noncurrent).any(|limit| {
             open.kept >= limit.newer
                 && (limit.days == 0 || after_days(since_ms, limit.days) <= now_ms)

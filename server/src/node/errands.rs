@@ -23,7 +23,7 @@ use rustls::ClientConfig;
 
 use super::secure::SecureStream;
 use super::stream::HttpStream;
-use crate::outgoing::{Errand, Response, Runner, Unanswered};
+use crate::outgoing::{Errand, Flow, Response, Runner, Unanswered};
 use crate::tls::Authorities;
 
 /// To one address; a name may have several.
@@ -123,9 +123,10 @@ async fn exchange(
     }
 }
 
-fn request(errand: &Errand) -> io::Result<http::Request<Whole>> {
+fn request(errand: &Errand) -> io::Result<http::Request<Carried>> {
     let path = errand.to.path_and_query().map_or("/", |path| path.as_str());
-    let mut request = http::Request::new(Whole(Some(errand.body.clone())));
+    let whole = || Carried::Whole(Some(errand.body.clone()));
+    let mut request = http::Request::new(errand.flow.clone().map_or_else(whole, Carried::Flowing));
     *request.method_mut() = errand.method.clone();
     *request.uri_mut() = path.parse::<Uri>().map_err(io::Error::other)?;
     *request.headers_mut() = errand.headers.clone();
@@ -136,27 +137,44 @@ fn request(errand: &Errand) -> io::Result<http::Request<Whole>> {
     Ok(request)
 }
 
-/// A body that is there.
-struct Whole(Option<Bytes>);
+/// The body of an errand.
+enum Carried {
+    Whole(Option<Bytes>),
+    Flowing(Flow),
+}
 
-impl Body for Whole {
+impl Carried {
+    fn left(&self) -> u64 {
+        match self {
+            Self::Whole(bytes) => bytes.as_ref().map_or(0, |bytes| bytes.len() as u64),
+            Self::Flowing(flow) => flow.left(),
+        }
+    }
+}
+
+impl Body for Carried {
     type Data = Bytes;
-    type Error = std::convert::Infallible;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        let bytes = self.0.take().filter(|bytes| !bytes.is_empty());
-        Poll::Ready(bytes.map(|bytes| Ok(Frame::data(bytes))))
+        task: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let piece = match &mut *self {
+            Self::Whole(bytes) => {
+                Poll::Ready(bytes.take().filter(|bytes| !bytes.is_empty()).map(Ok))
+            }
+            Self::Flowing(flow) => flow.poll_piece(task),
+        };
+        piece.map_ok(Frame::data)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(Bytes::is_empty)
+        self.left() == 0
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.0.as_ref().map_or(0, |bytes| bytes.len() as u64))
+        SizeHint::with_exact(self.left())
     }
 }
 

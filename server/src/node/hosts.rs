@@ -136,8 +136,8 @@ pub(super) fn keep_up(
     }
 }
 
-/// Has lifecycle rules applied, if this is the core that looks after the first set.
-pub(super) fn expire(
+/// Has lifecycle rules applied and buckets replicated, if this is the core that looks after the first set.
+pub(super) fn follow_rules(
     server: CoreServer,
     store: &Store<CoreMailbox, GlommioRuntime>,
     shared: &Shared,
@@ -148,6 +148,10 @@ pub(super) fn expire(
         return;
     }
     let seats = upkeep::Seats::new(forming::nodes(&shared.config, here).swap_remove(set), here);
+    let (asking, own) = (store.clone(), seats.clone());
+    let is_in_charge =
+        async move || upkeep::has_first_that_answers(&asking, SYSTEM_SET, &own).await;
+    store.runtime().spawn(server.clone().replicate_forever(is_in_charge));
     let adjusted = Rc::clone(adjusted);
     let pace = move || adjusted.borrow().expiry;
     let announce = async move |bucket: &str, deletion: &Deletion, deleted| {

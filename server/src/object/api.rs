@@ -3,7 +3,7 @@
 use std::future::Future;
 
 use basalt_engine::checksum::crc64;
-use basalt_engine::record::{Etag, Protection};
+use basalt_engine::record::{Etag, GivenId, Protection};
 use basalt_engine::units::{Incarnation, OperationId, VersionId};
 use bytes::Bytes;
 use md5::{Digest, Md5};
@@ -214,6 +214,8 @@ pub struct Bucket {
     pub lock: Option<Lock>,
     /// Of its lifecycle.
     pub rules: Option<Edition>,
+    /// Of its replication rules.
+    pub replication: Option<Edition>,
     pub encryption: Option<DefaultEncryption>,
 }
 
@@ -398,6 +400,8 @@ pub struct ListedObject {
     pub(super) operation: OperationId,
     pub(super) protection: Protection,
     pub(super) is_lost: bool,
+    /// Something is still to be done about it.
+    pub(super) is_pending: bool,
 }
 
 /// A part of a multipart upload as CompleteMultipartUpload names it.
@@ -430,6 +434,8 @@ pub struct NewUpload {
     pub tags: Tags,
     pub checksum: Option<UploadChecksum>,
     pub protection: Protection,
+    /// The id of the version of another store whose replica it is to be.
+    pub original: Option<GivenId>,
 }
 
 /// What a completion states of the whole object; what does not hold fails it.
@@ -439,6 +445,8 @@ pub struct Claims {
     pub size: Option<u64>,
     /// Whether the checksum is composite.
     pub composite: Option<bool>,
+    /// Of a replica, and of nothing else: when its original was written.
+    pub original_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug)]

@@ -39,6 +39,7 @@ use super::list::Range;
 use super::store::Store;
 use exempt::Exempt;
 use lock::Lock;
+use rules::Edition;
 use stored::{OPENING_CLASS, State, Value};
 
 /// The set that holds the system keyspace.
@@ -111,6 +112,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.change_bucket(name, &|value| Value { quota_bytes, ..value }).await.map(drop)
     }
 
+    /// Has these replication rules count. Answers the bucket as it was.
+    pub(super) async fn name_replication(
+        &self,
+        name: &str,
+        replication: Option<Edition>,
+    ) -> Result<Bucket> {
+        Ok(self.change_bucket(name, &|value| Value { replication, ..value }).await?.bucket(name))
+    }
+
     /// Answers what the change was made to. Tools set several things of one bucket side by side.
     async fn change_bucket(&self, name: &str, change: &dyn Fn(Value) -> Value) -> Result<Value> {
         for _ in 0..ATTEMPTS {
@@ -127,6 +137,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let exempts = changed.exempt != Exempt::default();
             if changed.lock.is_some() && (exempts || changed.versioning != Versioning::Enabled) {
                 return Err(Error::LockNeedsVersions);
+            }
+            if changed.replication.is_some() && changed.versioning != Versioning::Enabled {
+                return Err(Error::ReplicationNeedsVersions);
             }
             if changed.quota_bytes.is_some() || exempts {
                 self.require_upgraded(SYSTEM_SET, "a quota, or an exemption from versioning,")?;
@@ -175,6 +188,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             quota_bytes,
             lock,
             rules,
+            replication: None,
             encryption: None,
         };
         match self.write_bucket(name, &value, Condition::Absent, &before).await {

@@ -21,6 +21,7 @@ use super::version::annex::check_removal;
 use super::version::archive::{Version, keeps_versions};
 use super::version::{Removal, VersionName, Which, has_given_ids};
 use crate::lifecycle::Standing;
+use crate::replication::Rules;
 
 /// Keys of one DeleteObjects that are worked on at the same time.
 const DELETES_IN_FLIGHT: usize = 64;
@@ -98,9 +99,15 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         let before = self.read_key(self.place.set, &key).await?;
         let versioning = bucket.versioning_of(&deletion.key);
         let keeps = keeps_versions(versioning, before.head());
+        // What lifecycle rules delete is each store's own affair.
+        let rules = match standing {
+            None => self.replication_of(bucket, &deletion.key).await?,
+            Some(_) => None,
+        };
+        let rules = rules.as_deref();
         match deletion.version {
             Some(name) if keeps => {
-                self.remove_version(&key, before, name, deletion, standing).await
+                self.remove_version(&key, before, name, deletion, standing, rules).await
             }
             Some(name)
                 if standing
@@ -112,7 +119,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                 Ok(Deleted::absent(deletion.version))
             }
             _ if !keeps => self.delete_only_version(key, &before, condition, versioning).await,
-            _ => self.mark_deleted(key, &before, condition, versioning).await,
+            _ => self.mark_deleted(key, &before, condition, versioning, rules).await,
         }
     }
 
@@ -140,9 +147,14 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         before: &KeyRead,
         condition: Condition,
         versioning: Versioning,
+        rules: Option<&Rules>,
     ) -> Result<Deleted> {
         let operation = OperationId(self.runtime().random_u128());
-        let marker = blank(Kind::Marker, operation, self.runtime().wall().0);
+        let mut marker = blank(Kind::Marker, operation, self.runtime().wall().0);
+        if let Some(rules) = rules {
+            marker =
+                Box::pin(self.owe_marker((self.place.set, &key), before, rules, marker)).await?;
+        }
         let write = Write::staged(key, marker, condition, before, None).in_bucket(versioning);
         let written = self.write_key_at(self.place.set, write).await?;
         let (slot, record) = written.expect("a delete marker is always written");
@@ -158,6 +170,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         name: VersionName,
         deletion: &Deletion,
         standing: Option<Standing>,
+        mut rules: Option<&Rules>,
     ) -> Result<Deleted> {
         let (condition, may_govern) = (&deletion.condition, deletion.may_govern);
         let mut read = before;
@@ -183,6 +196,9 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                 _ => check_removal(record.annex().protection, may_govern, now_ms),
             };
             check(&version.record)?;
+            if let Some(rules) = rules.take() {
+                Box::pin(self.owe_removal(key, &version, rules)).await?;
+            }
             let marker = version.record.kind() == Kind::Marker;
             let is_current = self.is_current(key, &read, &version).await?;
             if let Some(standing) = standing

@@ -88,6 +88,12 @@ pub enum Error {
     LockNeedsVersions,
     #[error("the lifecycle rules of the bucket cannot be read, and have no effect; put them again")]
     RulesUnreadable,
+    #[error(
+        "a bucket that is replicated must have versioning enabled; enable that, or remove its replication rules"
+    )]
+    ReplicationNeedsVersions,
+    #[error("the replication rules of the bucket cannot be read; put them again")]
+    ReplicationUnreadable,
     /// What a version was to be given cannot be.
     #[error("{0}")]
     InvalidAnnex(&'static str),

@@ -202,7 +202,9 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         let bucket = self.store.bucket(&self.bucket).await?;
         // Lock and such rules refuse each other, unless they are set at the same moment.
         let clash = bucket.lock.is_some() && self.rules.take_all_versions();
-        if bucket.rules == Some(self.edition) && !clash {
+        // Until then a version may be owed that does not say so.
+        let is_early = self.store.is_catching_up(&bucket).await?;
+        if bucket.rules == Some(self.edition) && !clash && !is_early {
             Ok(bucket)
         } else {
             Err(Error::PreconditionFailed)
@@ -232,7 +234,7 @@ fn seen(entry: ListedVersion, now_ms: u64) -> Option<Seen> {
         size: (!is_marker).then_some(object.size),
         tags: object.attributes().1,
         is_current: is_latest,
-        is_protected: check_removal(object.protection, false, now_ms).is_err(),
+        is_protected: object.is_pending || check_removal(object.protection, false, now_ms).is_err(),
         is_lost: object.is_lost,
         key: object.key,
     })

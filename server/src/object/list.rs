@@ -148,6 +148,7 @@ pub(super) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
         operation: record.operation(),
         protection: record.annex().protection,
         is_lost: record.kind() == Kind::Lost,
+        is_pending: record.is_pending(),
     }
 }
 
@@ -164,6 +165,7 @@ impl ListedObject {
             checksums,
             kept: Bytes::new(),
             is_lost: false,
+            is_pending: false,
             operation: basalt_engine::units::OperationId(0),
             protection: Default::default(),
         }

@@ -2,7 +2,8 @@
 //! `Record::checksums`. Byte by byte in `docs/format.md`, "Object metadata".
 //!
 //! Metadata: pairs, each name length (u16), value length (u16), name, value; little-endian. A pair
-//! is a header, or a tag where its name begins with `tag:`, which no header's name can.
+//! is a header, or a tag where its name begins with `tag:`, which no header's name can, or the tab of
+//! its replication. That is read as the header of its status, and no header is ever written as one.
 //! Checksums: for each, algorithm (u8), composite (u8, 0 or 1), then the value, whose length the
 //! algorithm gives. The number 255 ends them: what follows is the part table.
 
@@ -11,12 +12,15 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::api::{Algorithm, Checksum, Metadata, Tags};
 
 const TAG_PREFIX: &str = "tag:";
+/// The status follows.
+const TAB_PREFIX: &str = "replication:";
+const STATUS: &str = "x-amz-replication-status";
 /// In the place of an algorithm: the part table follows.
 const PARTS_FOLLOW: u8 = 255;
 
 pub(super) fn encode_metadata(metadata: &Metadata, tags: &Tags) -> Bytes {
     let mut out = BytesMut::new();
-    for (name, value) in metadata {
+    for (name, value) in metadata.iter().filter(|(name, _)| name != STATUS) {
         assert!(!name.contains(':'), "a header's name has no colon");
         put_pair("", name, value, &mut out);
     }
@@ -40,10 +44,32 @@ pub(super) fn decode_metadata(bytes: Bytes) -> Option<(Metadata, Tags)> {
     for (name, value) in decode_pairs(bytes)? {
         match name.strip_prefix(TAG_PREFIX) {
             Some(key) => tags.push((key.to_owned(), value)),
-            None => metadata.push((name, value)),
+            None => metadata.push(match name.strip_prefix(TAB_PREFIX) {
+                Some(status) => (STATUS.to_owned(), status.to_owned()),
+                None => (name, value),
+            }),
         }
     }
     Some((metadata, tags))
+}
+
+/// The status of a version's replication, and the words of its tab.
+pub(super) fn tab_in(metadata: Bytes) -> Option<(String, String)> {
+    let mut pairs = decode_pairs(metadata)?.into_iter();
+    pairs.find_map(|(name, words)| Some((name.strip_prefix(TAB_PREFIX)?.to_owned(), words)))
+}
+
+/// The same metadata with that tab, or with none.
+pub(super) fn with_tab(metadata: Bytes, tab: Option<(&str, &str)>) -> Bytes {
+    let Some(pairs) = decode_pairs(metadata.clone()) else { return metadata };
+    let mut out = BytesMut::new();
+    for (name, value) in pairs.iter().filter(|(name, _)| !name.starts_with(TAB_PREFIX)) {
+        put_pair("", name, value, &mut out);
+    }
+    if let Some((status, words)) = tab {
+        put_pair(TAB_PREFIX, status, words, &mut out);
+    }
+    out.freeze()
 }
 
 /// `None` if the bytes are not pairs.

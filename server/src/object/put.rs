@@ -19,6 +19,7 @@ use super::key::register::Write;
 use super::metadata::{encode_checksums, encode_metadata};
 use super::payload::layout;
 use super::payload::stage::Staged;
+use super::replication::{Original, owe_new};
 use super::store::{Place, Store};
 use super::version::annex::check_annex;
 use super::version::{VersionName, Which};
@@ -34,6 +35,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         put: Put,
         annex: Annex,
+        body: &mut impl Source,
+    ) -> Result<Written> {
+        self.put_version(put, annex, None, body).await
+    }
+
+    /// As [`Self::put_annexed`]; a replica where it has an `original`.
+    pub(super) async fn put_version(
+        &self,
+        put: Put,
+        annex: Annex,
+        original: Option<Original>,
         body: &mut impl Source,
     ) -> Result<Written> {
         let look = async |home: Home<M, R>| {
@@ -52,6 +64,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             self.require_upgraded(home.place.set, "a version with an annex")?;
             check_annex(&annex, versioning)?;
         }
+        let rules = self.replication_of(&bucket, &put.key).await?;
         let replaced = replaced_bytes(versioning, before.live());
         let room = self.claim_room(bucket.quota(), put.size.saturating_sub(replaced)).await?;
 
@@ -66,6 +79,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         if let Some(lock) = bucket.lock {
             fields.annex.protection = lock.protection(fields.annex.protection, fields.modified_ms);
+        }
+        match (original, rules) {
+            (Some(original), _) => original.stamp(&mut fields),
+            (None, Some(rules)) => owe_new(&mut fields, &rules, &put.key, &put.tags),
+            (None, None) => {}
         }
         let condition = put.condition;
         let write = Write::staged(key, Record::encode(&fields), condition, &before, staged.copy);

@@ -29,6 +29,7 @@ use super::payload::hashing::Hashing;
 use super::payload::layout::Spread;
 use super::payload::read::WindowCounts;
 use super::repair::lost::Missed;
+use super::replication::KnownRules;
 use super::upload::family::Ending;
 
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
@@ -95,6 +96,7 @@ struct Core<M, R> {
     confirmed: RefCell<Confirmed>,
     quotas: quota::Known,
     editions: Editions,
+    known_rules: KnownRules,
     key_of_objects: KeyOfObjects,
     expiry: RefCell<ExpiryCounts>,
     settled: Cell<(u64, Moment)>,
@@ -165,6 +167,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             confirmed: RefCell::new(Confirmed::new(sets)),
             quotas: quota::Known::default(),
             editions: Editions::default(),
+            known_rules: KnownRules::default(),
             key_of_objects: KeyOfObjects::default(),
             expiry: RefCell::default(),
             settled: Cell::default(),
@@ -208,6 +211,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
     pub(super) fn editions(&self) -> &Editions {
         &self.core.editions
+    }
+    pub(super) fn known_rules(&self) -> &KnownRules {
+        &self.core.known_rules
     }
     pub fn expiry_counts(&self) -> ExpiryCounts {
         *self.core.expiry.borrow()

@@ -11,6 +11,8 @@ use super::api::{Tags, Versioning};
 use super::error::Result;
 use super::home::Home;
 use super::metadata::{decode_metadata, encode_metadata};
+use super::replication::owe_change;
+use super::replication::tab::Tab;
 use super::store::Store;
 use super::version::VersionName;
 
@@ -27,9 +29,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let found = self.bucket(bucket).await?;
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let keeps_versions = found.versioning != Versioning::Unset;
+        let rules = self.replication_of(&found, key).await?;
         let change = |fields: &mut Fields| {
+            let tab = Tab::of(fields.metadata.clone());
             let (metadata, _) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
             fields.metadata = encode_metadata(&metadata, tags);
+            owe_change(fields, tab, rules.as_deref(), key);
             Ok(())
         };
         let tag = async |home: Home<M, R>| {

@@ -22,7 +22,7 @@ use super::{ClassParity, Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
 pub(crate) const DRIVES: u8 = 4;
 const DEPLOYMENT: DeploymentId = DeploymentId(7);
 /// The wall clock of a simulation begins here.
-const WALL_START_MS: i64 = 1_700_000_000_000;
+pub(crate) const WALL_START_MS: i64 = 1_700_000_000_000;
 
 type TestDrive = Rc<Drive<SimRuntime, SimStorage>>;
 

@@ -14,6 +14,8 @@ mod shown;
 pub(super) mod upload_list;
 pub(super) mod upload_sweep;
 
+use std::rc::Rc;
+
 use basalt_engine::record::{Annex, Fields, Kind, PayloadForm, Protection, Record, Transform};
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::Runtime;
@@ -31,6 +33,7 @@ use super::home::Home;
 use super::key::head::KeyRead;
 use super::key::register::Write;
 use super::store::{Place, Store};
+use crate::replication::Rules;
 
 const ID_BYTES: usize = 16;
 /// Bits of an upload id that are chance; those above are milliseconds since 1970.
@@ -186,6 +189,7 @@ pub(super) struct UploadPlace {
     pub versioning: Versioning,
     pub quota: Quota,
     pub lock: Lock,
+    pub replication: Option<Rc<Rules>>,
     pub encryption: Option<DefaultEncryption>,
     pub object: Key,
     pub upload: Key,
@@ -202,6 +206,7 @@ impl UploadPlace {
             versioning: Versioning::Unset,
             quota: Quota { bucket: incarnation, bytes_max: None },
             lock: Lock::default(),
+            replication: None,
             encryption: None,
             object: Key::new(Keyspace::Objects, incarnation, key),
             upload: Key::new(Keyspace::Uploads, incarnation, &name),
@@ -297,8 +302,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let home = self.home_to_write(bucket, key).await?;
         let names = UploadPlace::new(home.place, found.incarnation, key, id);
         let (versioning, quota) = (found.versioning_of(key), found.quota());
+let replication = self.replication_of(&found, key).await?;
         let (lock, encryption) = (found.lock.unwrap_or_default(), found.encryption);
-        Ok((home, UploadPlace { versioning, quota, lock, encryption, ..names }))
+        Ok((home, UploadPlace { versioning, quota, lock, replication, encryption, ..names }))
     }
 
     pub(super) async fn upload_value(&self, names: &UploadPlace) -> Result<(KeyRead, Upload)> {

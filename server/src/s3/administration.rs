@@ -134,6 +134,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 let named = target.query.filled("bucket").map(str::to_owned);
                 self.move_settings((call, named, &body), secret).await
             }
+            Asked::OfTargets(call) => {
+                Box::pin(self.manage_targets(call, &target.query, &body)).await
+            }
             Asked::OfProviders(call) => self.provide((call, &body), secret).await,
             Asked::OfIdentities(call) => {
                 self.manage((call, &target.query, body), (&asking, secret), arrival.now_ms).await
@@ -182,6 +185,7 @@ fn let_in(
         Asked::OfWalk => asking.check(&[Action::Heal]).map(|()| walk::carries(query)),
         Asked::OfSettings(call) => settings_calls::Call::check(asking).map(|()| call.carries()),
         Asked::OfBuckets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
+        Asked::OfTargets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
         Asked::OfProviders(call) => providers::Call::check(asking).map(|()| call.carries()),
         Asked::OfIdentities(call) => {
             call.check(asking, &parameters(query)).map(|()| call.carries())

@@ -217,6 +217,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         match deleted {
             Ok(()) => {
                 self.announce(request, Kind::BucketRemoved, Version::default);
+                self.forget_targets(name).await;
                 self.outlast_rules(request).await;
                 Ok(answer::empty(StatusCode::NO_CONTENT))
             }

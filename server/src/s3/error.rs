@@ -312,8 +312,10 @@ impl From<object::Error> for Failure {
                 "Object is WORM protected and cannot be overwritten",
                 sentence(&error.to_string()),
             ),
-            E::LockNeedsVersions => with_text(Code::InvalidBucketState),
-            E::RulesUnreadable => with_text(Code::InternalError),
+            E::LockNeedsVersions | E::ReplicationNeedsVersions => {
+                with_text(Code::InvalidBucketState)
+            }
+            E::RulesUnreadable | E::ReplicationUnreadable => with_text(Code::InternalError),
             E::InvalidAnnex(_) => with_text(Code::InvalidRequest),
             E::Full { .. } => with_text(Code::StorageFull),
             E::Unknown { is_full, .. } => Failure::new(

@@ -12,6 +12,7 @@ use super::answer::{self, Answer};
 use super::auth::{Asker, Authorized, Need, hide_absence};
 use super::error::{Code, Failure};
 use super::operation::Operation;
+use super::replication::receiving;
 use super::request::Request;
 use super::versioning::{set_version, version_asked};
 use super::{Server, date};
@@ -138,7 +139,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let asked = words::Asked::of(headers)?;
         if asked != words::Asked::default() {
             Box::pin(self.require_lock(bucket)).await?;
-            asked.check_future(self.inner.runtime.wall().0)?;
+            // The retention of an original may be over before its replica comes.
+            if !receiving::is_replication(headers) {
+                asked.check_future(self.inner.runtime.wall().0)?;
+            }
         }
         let protection =
             Protection { retention: asked.retention, is_held: asked.is_held == Some(true) };
@@ -183,12 +187,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
     }
 
-    /// A forced deletion would take all that is not protected, up to the first version that is.
+    /// A forced deletion would take all that is not protected, up to the first version that is; and it would empty
+    /// the targets of replication too.
     pub(super) async fn refuse_force(&self, bucket: &str, code: Code) -> Result<(), Failure> {
         let text = "Nothing is deleted by force in a bucket with object lock; delete its versions by their ids.";
-        match self.store().bucket(bucket).await?.lock {
-            Some(_) => Err(Failure::new(code, text)),
-            None => Ok(()),
+        let replicated = "Nothing is deleted by force in a bucket that is replicated; remove its replication rules first.";
+        let bucket = self.store().bucket(bucket).await?;
+        match (bucket.lock, bucket.replication) {
+            (Some(_), _) => Err(Failure::new(code, text)),
+            (None, Some(_)) => Err(Failure::new(code, replicated)),
+            (None, None) => Ok(()),
         }
     }
 

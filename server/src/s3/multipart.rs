@@ -13,6 +13,7 @@ use super::auth::{Authorized, parse_decimal};
 use super::body::{Checksums, Expected, RequestBody};
 use super::error::{Code, Failure};
 use super::object::{checked_size, written_answer};
+use super::replication::receiving;
 use super::request::Request;
 use super::versioning::set_written_version;
 use super::watch::Watch;
@@ -37,6 +38,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             tags: tagging::of_headers(headers)?,
             checksum: sum,
             protection: self.annex_asked(request.bucket(), headers).await?.protection,
+            original: receiving::original_id(request)?,
         };
         let (bucket, key) = (request.bucket(), request.key());
         let (id, envelope) = self.store_to_write(headers)?.begin_upload(bucket, key, new).await?;
@@ -92,13 +94,17 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
         let condition = attributes::write_condition(&request.headers)?;
-        let claims = claims(&request.headers)?;
+        let claims =
+            Claims { original_ms: self.original_ms(request)?, ..claims(&request.headers)? };
         let expected = Expected::new(authorized, &request.headers, Checksums::Object)?;
         let document = RequestBody::new(body, watch, expected).document().await?;
         let parts = parse_completion(&document)?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
         let written =
             self.store().complete_upload(bucket, key, id, &parts, condition, &claims).await?;
+        if claims.original_ms.is_some() {
+            Box::pin(self.store().make_latest_current(bucket, key)).await?;
+        }
         self.announce_completion(request, &written).await;
         let location = self.location(&request.headers, bucket, key);
         let mut answer = answer::xml(completion(request, &location, &written));
@@ -159,7 +165,7 @@ fn claims(headers: &HeaderMap) -> Result<Claims, Failure> {
     });
     let size = size.transpose()?;
     let composite = text("x-amz-checksum-type")?.map(checksum::is_composite).transpose()?;
-    Ok(Claims { checksums: stated_for_whole(headers)?, size, composite })
+    Ok(Claims { checksums: stated_for_whole(headers)?, size, composite, original_ms: None })
 }
 
 /// The checksum that the headers of a completion state for the whole object. A composite one ends

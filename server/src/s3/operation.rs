@@ -7,6 +7,7 @@ use http::{HeaderMap, Method};
 
 use super::configuration::Configuration;
 use super::error::{Code, Failure};
+use super::replication::receiving;
 use super::tarball;
 use super::target::{Query, Target};
 pub(super) use refused::refuse_headers;
@@ -49,6 +50,10 @@ pub(super) enum Operation {
     GetLifecycle,
     PutLifecycle,
     DeleteLifecycle,
+    /// Its rules, or its metrics.
+    GetReplication,
+    PutReplication,
+    DeleteReplication,
     GetEncryption,
     PutEncryption,
     DeleteEncryption,
@@ -87,7 +92,6 @@ pub(super) enum Unset {
     Inventory,
     Logging,
     Metrics,
-    Replication,
     RequestPayment,
     Website,
 }
@@ -102,7 +106,6 @@ impl Unset {
             Self::Inventory => "GetBucketInventory",
             Self::Logging => "GetBucketLogging",
             Self::Metrics => "GetBucketMetrics",
-            Self::Replication => "GetBucketReplicationConfiguration",
             Self::RequestPayment => "GetBucketRequestPayment",
             Self::Website => "GetBucketWebsite",
         }
@@ -194,6 +197,9 @@ impl Operation {
             Self::GetLifecycle => "GetBucketLifecycle",
             Self::PutLifecycle => "PutBucketLifecycle",
             Self::DeleteLifecycle => "DeleteBucketLifecycle",
+            Self::GetReplication => "GetBucketReplicationConfig",
+            Self::PutReplication => "PutBucketReplicationConfig",
+            Self::DeleteReplication => "DeleteBucketReplicationConfig",
             Self::GetEncryption => "GetBucketEncryption",
             Self::PutEncryption => "PutBucketEncryption",
             Self::DeleteEncryption => "DeleteBucketEncryption",
@@ -232,7 +238,11 @@ impl Operation {
     ) -> Result<Self, Failure> {
         let subresource = subresource(&target.query)?;
         refuse_unknown_subresource(method, target.key.is_some(), &target.query)?;
-        refuse_headers(headers)?;
+        let is_replication = receiving::is_replication(headers);
+        match is_replication {
+            true => refuse_headers(&receiving::other_headers(headers))?,
+            false => refuse_headers(headers)?,
+        }
         refuse_look_into_zip(method, target, headers)?;
         let operation = match (&target.bucket, &target.key) {
             (None, _) => of_service(method, subresource),
@@ -252,7 +262,9 @@ impl Operation {
                     operation => operation,
                 };
                 if let Some(operation) = operation {
-                    check_version(operation, &target.query)?;
+                    if !(is_replication && receiving::names_version(operation)) {
+                        check_version(operation, &target.query)?;
+                    }
                     check_part(operation, &target.query)?;
                 }
                 operation
@@ -325,6 +337,11 @@ fn of_bucket(method: &Method, subresource: Option<&str>, query: &Query) -> Optio
         (&Method::GET, Some("lifecycle")) => Some(Operation::GetLifecycle),
         (&Method::PUT, Some("lifecycle")) => Some(Operation::PutLifecycle),
         (&Method::DELETE, Some("lifecycle")) => Some(Operation::DeleteLifecycle),
+        (&Method::GET, Some("replication" | "replication-metrics")) => {
+            Some(Operation::GetReplication)
+        }
+        (&Method::PUT, Some("replication")) => Some(Operation::PutReplication),
+        (&Method::DELETE, Some("replication")) => Some(Operation::DeleteReplication),
         (&Method::GET, Some("encryption")) => Some(Operation::GetEncryption),
         (&Method::PUT, Some("encryption")) => Some(Operation::PutEncryption),
         (&Method::DELETE, Some("encryption")) => Some(Operation::DeleteEncryption),
@@ -403,7 +420,6 @@ fn unset(subresource: &str) -> Option<Unset> {
         "inventory" => Unset::Inventory,
         "logging" => Unset::Logging,
         "metrics" => Unset::Metrics,
-        "replication" | "replication-metrics" => Unset::Replication,
         "requestPayment" => Unset::RequestPayment,
         "website" => Unset::Website,
         _ => return None,
@@ -412,7 +428,7 @@ fn unset(subresource: &str) -> Option<Unset> {
 
 /// Configuration of a bucket whose removal succeeds where there is none.
 fn can_be_removed(subresource: &str) -> bool {
-    matches!(subresource, "replication" | "website")
+    subresource == "website"
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ use super::events::{Occasion, Signed};
 use super::incoming::Incoming;
 use super::monitoring::Question;
 use super::operation::{FORM, Operation};
+use super::replication::receiving;
 use super::request::Request;
 use super::tally::Flight;
 use super::target::Target;
@@ -324,7 +325,15 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         body: &mut B,
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
+        let is_received = receiving::is_replication(&request.headers);
         match request.operation {
+            Operation::PutObject if is_received => {
+                Box::pin(self.receive_version(request, authorized, body, watch)).await
+            }
+            Operation::CopyObject if is_received => Box::pin(self.receive_amendment(request)).await,
+            Operation::DeleteObject if is_received => {
+                Box::pin(self.receive_deletion(request)).await
+            }
             Operation::HeadBucket => self.head_bucket(request, authorized).await,
             Operation::DeleteBucket => self.delete_bucket(request, authorized).await,
             Operation::GetBucketLocation => self.bucket_location(request, authorized).await,
@@ -364,6 +373,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 Ok(answer::empty(StatusCode::OK))
             }
             Operation::DeleteLifecycle => self.delete_lifecycle(request, authorized).await,
+            Operation::GetReplication => Box::pin(self.get_replication(request)).await,
+            Operation::PutReplication => {
+                let document = document(request, authorized, body, watch).await?;
+                Box::pin(self.put_replication(request, &document)).await
+            }
+            Operation::DeleteReplication => Box::pin(self.delete_replication(request)).await,
             Operation::GetEncryption => self.get_encryption(request, authorized).await,
             Operation::PutEncryption => {
                 let document = document(request, authorized, body, watch).await?;

@@ -96,7 +96,6 @@ fn nothing_set(unset: Unset, id: Option<&str>) -> Result<String, Failure> {
         Unset::RequestPayment => {
             return Ok(one("RequestPaymentConfiguration", "Payer", "BucketOwner"));
         }
-        Unset::Replication => Code::ReplicationConfigurationNotFound,
         Unset::Website => Code::NoSuchWebsiteConfiguration,
     };
     Err(Failure::of(code))

@@ -12,6 +12,7 @@ use super::answer::{self, Answer};
 use super::auth::Authorized;
 use super::body::document;
 use super::error::{Code, Failure};
+use super::replication::refuse_own_source;
 use super::request::{Request, check_key};
 use super::watch::Watch;
 use super::xml::{self, Element, Writer, malformed};
@@ -28,7 +29,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer<M, R>, Failure> {
-        Ok(answer::xml(configuration(&self.store().bucket(request.bucket()).await?)))
+        let bucket = self.store().bucket(request.bucket()).await?;
+        refuse_own_source(&request.headers, &bucket)?;
+        Ok(answer::xml(configuration(&bucket)))
     }
 
     pub(super) async fn put_bucket_versioning<B: Body<Data = Bytes> + Unpin>(

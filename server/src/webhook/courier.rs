@@ -287,6 +287,7 @@ fn errand(target: &Target, documents: &[Bytes]) -> Errand {
         to: target.endpoint.clone(),
         headers,
         body: documents.join(&b'\n').into(),
+        flow: None,
         answer_bytes_max: ANSWER_BYTES_MAX,
         patience: target.patience,
     }

@@ -256,6 +256,7 @@ fn administer_nodes(program: &Path, client: &Program, checks: &mut Checks) -> Re
     let endpoints = std::array::from_fn(|node| fleet.launches[node].endpoint());
     let job = Job::new(&site, client, "mc")?;
     mc::nodes::run(&job, &endpoints, checks);
+    mc::replicating::run(&job, &mut fleet, checks)?;
     fleet.ensure_alive()?;
     mc::service::run(&job, &mut fleet, checks);
     Ok(())

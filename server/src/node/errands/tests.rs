@@ -17,16 +17,20 @@ fn errand(to: &str) -> Errand {
         to: to.parse().expect("an address"),
         headers: HeaderMap::new(),
         body: Bytes::from_static(b"a word"),
+        flow: None,
         answer_bytes_max: 100,
         patience: Duration::from_secs(30),
     }
 }
 
 /// Runs one errand on a core of its own.
-fn run(errand: Errand, authorities: Authorities) -> Result<Response, Unanswered> {
+fn run(
+    errand: impl Fn() -> Errand + Clone + Send + Sync + 'static,
+    authorities: Authorities,
+) -> Result<Response, Unanswered> {
     let (sender, receiver) = mpsc::channel();
     let running = start(&Options::new(1, 1 << 20), move |runtime| {
-        let (errand, sender) = (errand.clone(), sender.clone());
+        let (errand, sender) = (errand(), sender.clone());
         let runner = runner(&runtime, authorities.clone());
         async move { sender.send(runner(errand).await).expect("the test waits") }
     });
@@ -69,8 +73,8 @@ fn a_request_is_answered() {
         let (stream, _) = listener.accept().expect("a connection");
         serve(stream, "HTTP/1.1 202 Accepted\r\nContent-Length: 4\r\n\r\nwell")
     });
-    let errand = errand(&format!("http://{address}/hook?a=b"));
-    let answer = run(errand, Authorities::default()).expect("an answer");
+    let answer = run(move || errand(&format!("http://{address}/hook?a=b")), Authorities::default())
+        .expect("an answer");
     assert_eq!((answer.status, &answer.body[..]), (StatusCode::ACCEPTED, &b"well"[..]));
     let (first, host, body) = server.join().expect("served");
     assert_eq!(first, "POST /hook?a=b HTTP/1.1");
@@ -89,10 +93,10 @@ fn answers_without_an_end_are_given_up() {
         let (mut silent, _) = listener.accept().expect("a connection");
         silent.read_to_end(&mut Vec::new()).expect("closed by the other side");
     });
-    let to = format!("http://{address}/");
-    let refused = run(errand(&to), Authorities::default()).expect_err("it is too long");
-    assert_eq!(refused, Unanswered { to: to.clone(), reason: "the answer is too long".to_owned() });
-    let impatient = Errand { patience: Duration::from_millis(200), ..errand(&to) };
+    let to = move || format!("http://{address}/");
+    let refused = run(move || errand(&to()), Authorities::default()).expect_err("it is too long");
+    assert_eq!(refused, Unanswered { to: to(), reason: "the answer is too long".to_owned() });
+    let impatient = move || Errand { patience: Duration::from_millis(200), ..errand(&to()) };
     let refused = run(impatient, Authorities::default()).expect_err("nobody answers");
     assert_eq!(refused.reason, "no answer in time");
     server.join().expect("served");
@@ -114,10 +118,10 @@ fn only_who_is_trusted_is_asked() {
         let answer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
         serve(stranger.accept(&listener), answer)
     });
-    let to = format!("https://{address}/");
-    let refused = run(errand(&to), Authorities::default()).expect_err("nobody vouches for it");
+    let secure = move || errand(&format!("https://{address}/"));
+    let refused = run(secure, Authorities::default()).expect_err("nobody vouches for it");
     assert!(refused.reason.contains("certificate"), "{refused}");
-    let answer = run(errand(&to), Authorities::of(place.path())).expect("it is trusted");
+    let answer = run(secure, Authorities::of(place.path())).expect("it is trusted");
     assert_eq!(answer.status, StatusCode::OK);
     server.join().expect("served");
 }

@@ -167,6 +167,7 @@ fn buckets_are_told_of_by_what_they_have() {
         quota_bytes: Some(9),
         lock: None,
         rules: None,
+        replication: None,
         encryption: None,
     };
     let used = [(bucket, Usage { objects: 3, versions: 5, markers: 2, bytes: 7 })];

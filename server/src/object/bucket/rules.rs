@@ -22,7 +22,7 @@ const RULES_MAX: usize = 10_000;
 
 /// Tells one set of rules from every other, of any bucket.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Edition(pub(super) u64);
+pub struct Edition(pub(in crate::object) u64);
 
 impl Edition {
     fn setting(self) -> String {

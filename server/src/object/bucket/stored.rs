@@ -21,7 +21,8 @@ pub(super) enum State {
 
 /// What a bucket's record holds: incarnation (u64), created (u64), state (u8), versioning (u8; it may
 /// lack, which is unset). Where there is more to say: what (u8, the flags below), the quota in bytes
-/// (u64), the lock, the edition of its lifecycle rules (u64), its encryption, and the prefixes of keys that are exempt from versioning.
+/// (u64), the lock, the edition of its lifecycle rules (u64), that of its replication rules (u64), its
+/// encryption, and the prefixes of keys that are exempt from versioning.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Value {
     pub incarnation: Incarnation,
@@ -32,6 +33,7 @@ pub(super) struct Value {
     pub quota_bytes: Option<u64>,
     pub lock: Option<Lock>,
     pub rules: Option<Edition>,
+    pub replication: Option<Edition>,
     pub encryption: Option<DefaultEncryption>,
 }
 
@@ -41,6 +43,7 @@ const FOLDERS: u8 = 1;
 const QUOTA: u8 = 2;
 const LOCK: u8 = 4;
 const RULES: u8 = 8;
+const REPLICATION: u8 = 16;
 const ENCRYPTION: u8 = 32;
 /// The class of a record that says "closing" of a bucket that is opening. A node of the first release takes a bucket
 /// in a state that it does not know for deleted; this way it leaves it to whoever is at it.
@@ -57,6 +60,7 @@ impl Value {
             | if self.quota_bytes.is_some() { QUOTA } else { 0 }
             | if self.lock.is_some() { LOCK } else { 0 }
             | if self.rules.is_some() { RULES } else { 0 }
+            | if self.replication.is_some() { REPLICATION } else { 0 }
             | if self.encryption.is_some() { ENCRYPTION } else { 0 };
         if said != 0 || !self.exempt.prefixes.is_empty() {
             out.put_u8(said);
@@ -66,7 +70,7 @@ impl Value {
             if let Some(lock) = self.lock {
                 lock.encode_into(&mut out);
             }
-            if let Some(edition) = self.rules {
+            for edition in [self.rules, self.replication].into_iter().flatten() {
                 out.put_u64_le(edition.0);
             }
             if let Some(encryption) = &self.encryption {
@@ -87,6 +91,7 @@ impl Value {
             quota_bytes: self.quota_bytes,
             lock: self.lock,
             rules: self.rules,
+            replication: self.replication,
             encryption: self.encryption.clone(),
         }
     }
@@ -111,7 +116,7 @@ impl Value {
         };
         let (incarnation, created_ms) = (Incarnation(word(0)), word(8));
         let (said, mut rest) = rest.split_first().unwrap_or((&0, rest));
-        if said & !(FOLDERS | QUOTA | LOCK | RULES | ENCRYPTION) != 0 {
+        if said & !(FOLDERS | QUOTA | LOCK | RULES | REPLICATION | ENCRYPTION) != 0 {
             return None;
         }
         let quota_bytes = match said & QUOTA {
@@ -122,10 +127,11 @@ impl Value {
             0 => None,
             _ => Some(Lock::take(&mut rest)?),
         };
-        let rules = match said & RULES {
-            0 => None,
-            _ => Some(Edition(rest.try_get_u64_le().ok()?)),
+        let mut edition = |flag: u8| match said & flag {
+            0 => Some(None),
+            _ => rest.try_get_u64_le().ok().map(Edition).map(Some),
         };
+        let (rules, replication) = (edition(RULES)?, edition(REPLICATION)?);
         let encryption = match said & ENCRYPTION {
             0 => None,
             _ => Some(DefaultEncryption::take(&mut rest)?),
@@ -140,6 +146,7 @@ impl Value {
             quota_bytes,
             lock,
             rules,
+            replication,
             encryption,
         })
     }

@@ -24,7 +24,7 @@ use crate::object::api::{Condition, Versioning};
 use crate::object::error::{Error, Result};
 use crate::object::payload::unnamed::Unnamed;
 use crate::object::store::Store;
-use crate::object::version::archive::{keeps_versions, lineage_after};
+use crate::object::version::archive::keeps_versions;
 
 /// Races that a write loses, where each costs it more than a look at the winner.
 const RACES_MAX: u32 = 64;
@@ -287,17 +287,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 return Err(Error::Moved);
             }
             self.check_condition(set, key, &read, &condition).await?;
-            let mut lineage = lineage_after(versioning, read.head());
-            if let (Some(id), Some(lineage)) = (record.annex().given_id, &mut lineage) {
-                Box::pin(self.check_unused(set, key, &read, id)).await?;
-                lineage.has_given_ids = true;
-            }
+            let fields = self.following((set, key), &read, versioning, &record).await?;
             self.make_way(set, key, &read, is_null).await?;
             let kind = match record.kind() {
                 Kind::Tombstone => Kind::Marker,
                 kind => kind,
             };
-            let fields = Fields { kind, lineage, ..record.fields() };
+            let fields = Fields { kind, ..fields };
             let own = Value { record: Record::encode(&fields), copy: copy.clone() };
             let base = read.certificate();
             let has_ended = read.head().is_none_or(|(_, record)| is_end(record));

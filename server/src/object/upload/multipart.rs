@@ -42,8 +42,8 @@ use crate::object::payload::manifest;
 use crate::object::payload::stage;
 use crate::object::put::shown_name;
 use crate::object::repair::lost::refuse_lost;
+use crate::object::replication::{note_completed, upload_attributes};
 use crate::object::store::Store;
-use crate::object::version::archive::lineage_after;
 use crate::object::version::{is_null, must_be_kept};
 
 /// S3's smallest part, the last one excepted.
@@ -79,7 +79,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     ) -> Result<(String, Option<Envelope>)> {
         let id = new_id(self.runtime().wall().0, self.runtime().random_u128());
         let (store, names) = self.upload_place(bucket, key, id).await?;
-        let attributes = encode_metadata(&new.metadata, &new.tags);
+        let attributes = upload_attributes(encode_metadata(&new.metadata, &new.tags), new.original);
         let NewUpload { class, checksum, protection, .. } = new;
         let absent = store.read_key(names.place.set, &names.upload).await?;
         if checksum.is_some_and(|checksum| checksum.algorithm > Algorithm::Sha256) {
@@ -87,7 +87,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         let wanted = self.wanted(names.encryption.as_ref().map(DefaultEncryption::asked));
         let envelope = self.new_key(names.place.set, wanted).await?.map(|key| key.envelope);
-        let annex = enveloped(Annex { protection, ..Annex::default() }, envelope.as_ref());
+        let annex = enveloped(Annex { protection, given_id: new.original, ..Annex::default() }, envelope.as_ref());
         store.admit_annex(names.place.set, &annex, names.versioning)?;
         let upload =
             Upload { state: State::Open, class, checksum, attributes, protection, envelope };
@@ -224,9 +224,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 self.check_condition(names.place.set, &names.object, &head, condition).await?;
                 let replaced = replaced_bytes(names.versioning, head.live());
                 let bytes = chosen.iter().map(|part| part.record.size()).sum::<u64>();
+                let at = (names.place.set, &names.object);
+                let twin = self.twin_of_upload(at, &head, upload.attributes.clone(), bytes);
+                if let Some((slot, twin)) = twin.await? {
+                    self.end_upload(names, &before).await?;
+                    self.remove_parts(names, &[]).await?;
+                    return Ok(written(&twin, slot));
+                }
                 room = self.claim_room(names.quota, bytes.saturating_sub(replaced)).await?;
                 let record = self.assemble(names, &upload, &chosen, outcome).await?;
-                let record = record.with_lineage(lineage_after(names.versioning, head.head()));
+                let record =
+                    Record::encode(&self.following(at, &head, names.versioning, &record).await?);
                 let base = binding(&names.object, &head);
                 upload.state = State::Completing(record.clone(), base);
                 self.write_upload(names, &before, &upload).await?;
@@ -380,17 +388,19 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             unreachable!("only what is being completed is completed anew");
         };
         let set = names.place.set;
-        let allowed = self.check_condition(set, &names.object, head, condition).await;
+        let allowed = match self.check_condition(set, &names.object, head, condition).await {
+            Ok(()) => self.following((set, &names.object), head, names.versioning, record).await,
+            Err(error) => Err(error),
+        };
         if let Err(failed @ (Error::PreconditionFailed | Error::NoSuchKey)) = allowed {
             // The upload is open again, its parts intact.
             self.write_upload(names, &before, &Upload { state: State::Open, ..upload }).await?;
             return Err(failed);
         }
-        allowed?;
+        let fields = allowed?;
         let operation = OperationId(self.runtime().random_u128());
         let version = VersionId(operation.0);
-        let lineage = lineage_after(names.versioning, head.head());
-        let record = Record::encode(&Fields { operation, version, lineage, ..record.fields() });
+        let record = Record::encode(&Fields { operation, version, ..fields });
         let state = State::Completing(record.clone(), binding(&names.object, head));
         let upload = Upload { state, ..upload };
         self.write_upload(names, &before, &upload).await?;
@@ -507,8 +517,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let modified_ms = self.runtime().wall().0;
         let protection = names.lock.protection(upload.protection, modified_ms);
         let annex = enveloped(Annex { protection, ..Annex::default() }, upload.envelope.as_ref());
-        self.admit_annex(names.place.set, &annex, names.versioning)?;
-        Ok(Record::encode(&Fields {
+        let mut fields = Fields {
             operation,
             version: VersionId(operation.0),
             kind: Kind::Data,
@@ -523,7 +532,19 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             checksums,
             metadata: upload.attributes.clone(),
             annex,
-        }))
+        };
+        let original_ms = match outcome {
+            Outcome::InParts(claims) => claims.original_ms,
+            Outcome::Whole { .. } => None,
+        };
+        note_completed(
+            &mut fields,
+            original_ms,
+            names.replication.as_deref(),
+            names.object.name(),
+        )?;
+        self.admit_annex(names.place.set, &fields.annex, names.versioning)?;
+        Ok(Record::encode(&fields))
     }
 
     /// Stages a manifest under the upload's key, which keeps it until the object's record names it.

@@ -55,7 +55,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
 
         let Put { bucket, key, class, metadata, tags, condition, .. } = put;
-        let new = NewUpload { class, metadata, tags, checksum: None, protection };
+        let new = NewUpload { class, metadata, tags, checksum: None, protection, original: None };
         let id = self.create_upload(&bucket, &key, new).await?;
         let unfinished = Unfinished::new(|| self.abort_in_background(&bucket, &key, &id));
         let mut hash = self.hashing().begin();

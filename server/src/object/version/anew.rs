@@ -32,6 +32,18 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         name: Option<VersionName>,
         change: impl Fn(&mut Fields) -> Result<()>,
     ) -> Result<Option<VersionName>> {
+        self.describe_any_anew(key, (keeps_versions, false), name, |fields, _| change(fields)).await
+    }
+
+    /// As [`Self::describe_anew`], of a delete marker too for who `takes_markers`. `change` is shown the record that
+    /// it follows.
+    pub(in crate::object) async fn describe_any_anew(
+        &self,
+        key: &Key,
+        (keeps_versions, takes_markers): (bool, bool),
+        name: Option<VersionName>,
+        change: impl Fn(&mut Fields, &Record) -> Result<()>,
+    ) -> Result<Option<VersionName>> {
         let place = self.place;
         // Drives that do not answer are not waited for once more.
         let patience = self.runtime().now().plus(STEP_DEADLINE);
@@ -45,7 +57,8 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             let missing = if name.is_some() { Error::NoSuchVersion } else { Error::NoSuchKey };
             let version = version.ok_or(missing)?;
             let marker = version.name();
-            if version.record.kind() == Kind::Marker {
+            let is_marker = version.record.kind() == Kind::Marker;
+            if is_marker && !takes_markers {
                 let modified_ms = version.record.modified_ms();
                 return Err(match name {
                     Some(_) => Error::IsMarker { marker, modified_ms },
@@ -64,7 +77,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                 lineage: record.lineage().map(|lineage| version.which.described_anew(lineage)),
                 ..record.fields()
             };
-            change(&mut fields)?;
+            change(&mut fields, record)?;
             let copy = version.copy.clone();
             let copy = match self.travelling(&at, copy, &mut fields).await {
                 // Its bytes go soon after it was overwritten or described anew.
@@ -74,10 +87,15 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                 }
                 copy => copy?,
             };
-            let write = Write::restated(at, record, Record::encode(&fields), before, copy);
+            let write = match is_marker {
+                // No condition holds of a marker.
+                true => Write::shared(at, Record::encode(&fields), before),
+                false => Write::restated(at, record, Record::encode(&fields), before, copy),
+            };
             match self.write_key(place.set, write).await {
                 // It was overwritten or described anew, or the version has moved to its archive.
                 Err(Error::PreconditionFailed | Error::NoSuchKey) => {}
+                Err(Error::Busy) if is_marker => {}
                 // Others went first, and nobody can tell any more whether this change was there in between. Whoever
                 // asked would only ask again.
                 Err(Error::Unknown { is_full: false, .. }) if self.runtime().now() < patience => {}

@@ -19,6 +19,8 @@ use crate::object::error::{Error, Result};
 use crate::object::home::Home;
 use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
+use crate::object::replication::owe_change;
+use crate::object::replication::tab::Tab;
 use crate::object::store::Store;
 
 const NEEDS_AN_ID: Error = Error::InvalidAnnex(
@@ -37,7 +39,7 @@ pub(in crate::object) fn check_annex(annex: &Annex, versioning: Versioning) -> R
     if needs_an_id && versioning != Versioning::Enabled { Err(NEEDS_AN_ID) } else { Ok(()) }
 }
 
-fn name_of(id: GivenId) -> Result<VersionName> {
+pub(in crate::object) fn name_of(id: GivenId) -> Result<VersionName> {
     let name = VersionName::parse(id.as_str()).filter(|name| *name != VersionName::Null);
     name.ok_or(Error::InvalidAnnex("the given id is neither a UUID, nor a ULID, nor one of S3"))
 }
@@ -55,7 +57,12 @@ pub(in crate::object) fn check_removal(
 }
 
 /// Fails where a retention that binds would become shorter, or of another mode.
-fn check_change(from: Protection, to: Protection, may_govern: bool, now_ms: u64) -> Result<()> {
+pub(in crate::object) fn check_change(
+    from: Protection,
+    to: Protection,
+    may_govern: bool,
+    now_ms: u64,
+) -> Result<()> {
     let Some(from) = from.retention.filter(|from| now_ms < from.until_ms) else { return Ok(()) };
     let is_kept =
         to.retention.is_some_and(|to| to.until_ms >= from.until_ms && to.mode == from.mode);
@@ -102,12 +109,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if name == VersionName::Null {
             return Err(NEEDS_AN_ID);
         }
-        let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
+        let found = self.bucket(bucket).await?;
+        let object = Key::new(Keyspace::Objects, found.incarnation, key);
+        let rules = self.replication_of(&found, key).await?;
         let protect = async |home: Home<M, R>| {
             let change = |fields: &mut Fields| {
                 home.require_upgraded(home.place.set, "the protection of a version")?;
                 let from = fields.annex.protection;
                 fields.annex.protection = change(from);
+                owe_change(fields, Tab::of(fields.metadata.clone()), rules.as_deref(), key);
                 check_change(from, fields.annex.protection, may_govern, self.runtime().wall().0)
             };
             home.describe_anew(&object, true, Some(name), change).await?;

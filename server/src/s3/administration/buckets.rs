@@ -203,7 +203,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             {
                 Ok(())
             }
-            Document::Replication | Document::Targets => lacks("Replication of a bucket"),
+            Document::Replication | Document::Targets => {
+                lacks("Replication from an archive, which `mc replicate add` sets up,")
+            }
         }
     }
 }

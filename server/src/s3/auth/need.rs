@@ -10,6 +10,7 @@ use crate::s3::deletion::is_forced;
 use crate::s3::error::Failure;
 use crate::s3::lock::words::{HOLD, MODE};
 use crate::s3::operation::{Operation, Unset};
+use crate::s3::replication::receiving;
 use crate::s3::request::Request;
 use crate::s3::tagging;
 
@@ -105,6 +106,7 @@ impl Needs {
             let version = request.parameter("versionId");
             Need::of_version(actions, request.bucket(), request.key(), version)
         };
+        let replicating = receiving::need(request)?;
         let needs: Result<Vec<Need>, Failure> = match request.operation {
             O::ListBuckets
             | O::CreateBucket
@@ -130,6 +132,7 @@ impl Needs {
             O::CopyPart => {
                 Ok([writing(request, false), vec![read(request.origin(), GET)]].concat())
             }
+            O::DeleteObject if receiving::is_marker(request) => object(Action::DeleteObject),
             O::DeleteObject => {
                 let needs = [version(DELETE)].into_iter().chain(comparing(request));
                 Ok(needs.chain(forcing(request)?).collect())
@@ -145,6 +148,8 @@ impl Needs {
             O::PutBucketVersioning => bucket(Action::PutBucketVersioning),
             O::GetLifecycle => bucket(Action::GetLifecycleConfiguration),
             O::PutLifecycle | O::DeleteLifecycle => bucket(Action::PutLifecycleConfiguration),
+            O::GetReplication => bucket(Action::GetReplicationConfiguration),
+            O::PutReplication | O::DeleteReplication => bucket(Action::PutReplicationConfiguration),
             O::GetEncryption => bucket(Action::GetEncryptionConfiguration),
             O::PutEncryption | O::DeleteEncryption => bucket(Action::PutEncryptionConfiguration),
             O::GetLock => bucket(Action::GetBucketObjectLockConfiguration),
@@ -169,7 +174,9 @@ impl Needs {
             O::Unset(unset) => bucket(reading(unset)),
             O::DeleteUnset(unset) => bucket(removing(unset)),
         };
-        needs.map(Self::Known)
+        let mut needs = needs?;
+        needs.extend(replicating);
+        Ok(Self::Known(needs))
     }
 }
 
@@ -263,7 +270,6 @@ fn reading(unset: Unset) -> Action {
         Unset::Metrics => Action::GetMetricsConfiguration,
         Unset::Acl => Action::GetBucketAcl,
         Unset::Logging => Action::GetBucketLogging,
-        Unset::Replication => Action::GetReplicationConfiguration,
         Unset::RequestPayment => Action::GetBucketRequestPayment,
         Unset::Website => Action::GetBucketWebsite,
     }
@@ -278,7 +284,6 @@ fn removing(unset: Unset) -> Action {
         Unset::Metrics => Action::PutMetricsConfiguration,
         Unset::Acl => Action::PutBucketAcl,
         Unset::Logging => Action::PutBucketLogging,
-        Unset::Replication => Action::PutReplicationConfiguration,
         Unset::RequestPayment => Action::PutBucketRequestPayment,
         Unset::Website => Action::DeleteBucketWebsite,
     }

@@ -10,7 +10,8 @@ use crate::s3::error::{Code, Failure};
 use crate::s3::xml::{self, Writer, malformed};
 
 pub(in crate::s3) const MODE: HeaderName = HeaderName::from_static("x-amz-object-lock-mode");
-pub(super) const UNTIL: HeaderName = HeaderName::from_static("x-amz-object-lock-retain-until-date");
+pub(in crate::s3) const UNTIL: HeaderName =
+    HeaderName::from_static("x-amz-object-lock-retain-until-date");
 pub(in crate::s3) const HOLD: HeaderName = HeaderName::from_static("x-amz-object-lock-legal-hold");
 
 const DAYS_MAX: u16 = 36_500;

@@ -36,13 +36,16 @@ const PARAMETERS: [&str; 22] = [
 ];
 
 /// Headers that ask for more than is there; a star stands for any end. Those of encryption that are known are none of them.
-const HEADERS_NOT_IMPLEMENTED: [&str; 10] = [
+const HEADERS_NOT_IMPLEMENTED: [&str; 13] = [
     "x-amz-copy-source-server*",
     "x-amz-grant-*",
     "x-amz-if-match-*",
     "x-amz-rename-source*",
     "x-amz-server-side-encryption*",
     "x-amz-write-offset-bytes",
+    "x-minio-replication-encrypted*",
+    "x-minio-replication-server-side*",
+    "x-minio-replication-ssec*",
     "x-minio-source-deletemarker",
     "x-minio-source-etag",
     "x-minio-source-mtime",

@@ -144,12 +144,24 @@ impl World {
         };
         let others: Rc<RefCell<Box<Others>>> = Rc::new(RefCell::new(Box::new(|_| None)));
         let asked = Rc::clone(&others);
-        let errands = Rc::new(move |errand: Errand| {
-            let answer = asked.borrow()(&errand).ok_or_else(|| {
-                let (to, reason) = (errand.to.to_string(), "nobody is there".to_owned());
-                Unanswered { to, reason }
-            });
-            std::future::ready(answer).boxed_local()
+        let errands = Rc::new(move |mut errand: Errand| {
+            let asked = Rc::clone(&asked);
+            let answer = async move {
+                if let Some(flow) = errand.flow.take() {
+                    let mut body = Vec::new();
+                    while let Some(Ok(piece)) =
+                        std::future::poll_fn(|task| flow.poll_piece(task)).await
+                    {
+                        body.extend_from_slice(&piece);
+                    }
+                    errand.body = body.into();
+                }
+                asked.borrow()(&errand).ok_or_else(|| {
+                    let (to, reason) = (errand.to.to_string(), "nobody is there".to_owned());
+                    Unanswered { to, reason }
+                })
+            };
+            answer.boxed_local()
         });
         let directory = TestDirectory::default();
         let dialing = directory.clone();
@@ -194,8 +206,13 @@ impl World {
 
     /// Another core over the same drives.
     pub(crate) fn beside(&self) -> Self {
+        self.beside_with(|_| {})
+    }
+
+    /// As [`Self::beside`], with these settings changed.
+    pub(crate) fn beside_with(&self, change: impl FnOnce(&mut Settings)) -> Self {
         let store = self.server.store().clone();
-        Self::serving((Rc::clone(&self.simulation), self.mailbox.clone(), store), false, |_| {})
+        Self::serving((Rc::clone(&self.simulation), self.mailbox.clone(), store), false, change)
     }
 
     /// From now on these answer what the server asks of others.

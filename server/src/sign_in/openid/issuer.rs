@@ -174,6 +174,7 @@ fn errand(at: &Uri, authorization: Option<HeaderValue>) -> Errand {
         to: at.clone(),
         headers,
         body: Bytes::new(),
+        flow: None,
         answer_bytes_max: DOCUMENT_BYTES_MAX,
         patience: PATIENCE,
     }

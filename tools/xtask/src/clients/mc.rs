@@ -6,6 +6,7 @@ mod keeping;
 pub(crate) mod nodes;
 mod onlooking;
 mod operating;
+pub(crate) mod replicating;
 pub(crate) mod service;
 
 use std::fs;

@@ -1,0 +1,113 @@
+//! Calls about the targets of a bucket's replication, and the JSON in which clients tell of one.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::call::Form;
+use super::refusal::{Reason, Refusal};
+use crate::identity::{RemoteTarget, Secret};
+use crate::policy::Action;
+
+const USUAL_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Call {
+    Set,
+    List,
+    Remove,
+}
+
+impl Call {
+    pub(super) fn of(method: &str, path: &str) -> Option<Self> {
+        match (method, path) {
+            ("PUT", "set-remote-target") => Some(Self::Set),
+            ("GET", "list-remote-targets") => Some(Self::List),
+            ("DELETE", "remove-remote-target") => Some(Self::Remove),
+            _ => None,
+        }
+    }
+
+    pub fn action(self) -> Action {
+        if self == Self::List { Action::GetBucketTarget } else { Action::SetBucketTarget }
+    }
+
+    pub fn carries(self) -> Form {
+        if self == Self::Set { Form::Sealed } else { Form::Nothing }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Told {
+    endpoint: String,
+    credentials: Option<Credentials>,
+    targetbucket: String,
+    secure: bool,
+    path: String,
+    api: String,
+    arn: String,
+    r#type: String,
+    region: String,
+    bandwidthlimit: u64,
+    replication_sync: bool,
+    storageclass: String,
+    /// In nanoseconds.
+    health_check_duration: u64,
+    edge: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Credentials {
+    access_key: String,
+    secret_key: String,
+    session_token: String,
+}
+
+/// A target as a client tells of it: of no bucket yet. Its secret may be left out.
+pub fn parse(document: &[u8]) -> Result<RemoteTarget, Refusal> {
+    // What the parser says may quote the document.
+    let told: Told = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
+    let credentials = told.credentials.unwrap_or_default();
+    let not_done = [
+        (told.r#type != "replication", "a type other than replication"),
+        (told.bandwidthlimit > 0, "a limit of the bandwidth"),
+        (told.replication_sync, "synchronous replication"),
+        (!["", "auto", "on"].contains(&told.path.as_str()), "the bucket in the name of the host"),
+        (
+            !told.api.is_empty() && !told.api.eq_ignore_ascii_case("s3v4"),
+            "a signature other than S3v4",
+        ),
+        (!told.storageclass.is_empty(), "a storage class; a rule may name one"),
+        (!credentials.session_token.is_empty(), "temporary credentials"),
+        (told.edge, "an edge"),
+    ];
+    if let Some((_, what)) = not_done.into_iter().find(|(is_asked, _)| *is_asked) {
+        return Err(Refusal::because(Reason::RemoteTargetNotDone, what));
+    }
+    if told.endpoint.contains('@') || told.endpoint.parse::<http::uri::Authority>().is_err() {
+        return Err(Refusal::because(Reason::InvalidArgument, "the endpoint is HOST or HOST:PORT"));
+    }
+    if !told.region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
+        return Err(Refusal::because(
+            Reason::InvalidArgument,
+            "a region has letters, digits and dashes",
+        ));
+    }
+    let pause_max = match told.health_check_duration {
+        0 => USUAL_PAUSE_MAX,
+        nanoseconds => Duration::from_nanos(nanoseconds),
+    };
+    Ok(RemoteTarget {
+        secret: Secret::new(credentials.secret_key),
+        access_key: credentials.access_key,
+        arn: told.arn,
+        endpoint: told.endpoint,
+        is_secure: told.secure,
+        bucket: told.targetbucket,
+        region: told.region,
+        pause_max_s: pause_max.as_secs().max(1),
+        source: 0,
+    })
+}

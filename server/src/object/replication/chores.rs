@@ -1,0 +1,203 @@
+//! What replication has to do that no version can stand for: telling of a removal, and going through the versions that
+//! were there before the rules. Each chore is a key of the system with its bucket's incarnation, and has replication
+//! pending, so drives tell of it as they do of versions.
+//!
+//! Invariant: the chore of a removal is durable before the version goes. It says that a client has asked for that, not
+//! that it happened.
+
+use basalt_engine::record::{Annex, Fields, Kind, Pending, Record};
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::{Incarnation, Key, Keyspace};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+
+use super::tab::Tab;
+use super::{own_id, tags_of};
+use crate::object::api::{
+    Bucket, Condition, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom,
+};
+use crate::object::bucket::SYSTEM_SET;
+use crate::object::error::{Error, Result};
+use crate::object::key::head::KeyRead;
+use crate::object::key::register::Write;
+use crate::object::store::Store;
+use crate::object::version::VersionName;
+use crate::object::version::archive::Version;
+use crate::replication::{News, Rules, Targets};
+
+pub(super) const REMOVALS: &str = "replication-removal/";
+pub(super) const CATCHING_UP: &str = "replication-existing";
+const PAGE: u32 = 500;
+const KEYS_IN_FLIGHT: usize = 16;
+
+/// The removal of a version, of which targets are to hear.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OwedRemoval {
+    pub key: String,
+    pub name: String,
+    /// What the version is called at a target that does not take its name.
+    pub alias: String,
+    pub owed: Targets,
+    pub asked_ms: u64,
+}
+
+/// Behind which version of which key the catching up goes on.
+type Bookmark = Option<(String, String)>;
+
+fn chore_key(bucket: Incarnation, name: &str) -> Key {
+    Key::new(Keyspace::System, bucket, name.as_bytes())
+}
+
+impl<M: Mailbox, R: Runtime> Store<M, R> {
+    /// `None` ends it.
+    async fn write_chore(
+        &self,
+        key: Key,
+        (before, condition): (&KeyRead, Condition),
+        chore: Option<&impl Serialize>,
+    ) -> Result<()> {
+        let Some(chore) = chore else {
+            let write = Write::tombstone(key, self.tombstone(), condition, before);
+            return self.write_key(SYSTEM_SET, write).await;
+        };
+        let value = serde_json::to_vec(chore).expect("texts and numbers");
+        let annex = Annex { pending: Pending::REPLICATION, ..Annex::default() };
+        let record = Record::encode(&Fields { annex, ..self.system_record(value.into()).fields() });
+        self.write_key(SYSTEM_SET, Write::staged(key, record, condition, before, None)).await
+    }
+
+    async fn set_chore(&self, key: Key, chore: Option<&impl Serialize>) -> Result<()> {
+        let store = self.for_records();
+        let before = store.read_key(SYSTEM_SET, &key).await?;
+        store.write_chore(key, (&before, Condition::None), chore).await
+    }
+
+    /// To be called before a version of `object` is removed for a client.
+    pub(in crate::object) async fn owe_removal(
+        &self,
+        object: &Key,
+        version: &Version,
+        rules: &Rules,
+    ) -> Result<()> {
+        let record = &version.record;
+        let is_filtered =
+            record.kind() != Kind::Marker && Tab::of(record.metadata()).arrived.is_empty();
+        let tags = is_filtered.then(|| tags_of(record));
+        let removal = OwedRemoval {
+            key: String::from_utf8_lossy(object.name()).into_owned(),
+            name: version.name().to_string(),
+            alias: own_id(record.version()).as_str().to_owned(),
+            owed: rules.owed(News::Removal, object.name(), tags.as_ref()),
+            asked_ms: self.runtime().wall().0,
+        };
+        if removal.owed.is_empty() {
+            return Ok(());
+        }
+        let name = format!("{REMOVALS}{:032x}", self.runtime().random_u128());
+        self.set_chore(chore_key(object.bucket(), &name), Some(&removal)).await
+    }
+
+    pub async fn owed_removal(&self, bucket: &Bucket, chore: &str) -> Result<Option<OwedRemoval>> {
+        let read = self.read_key(SYSTEM_SET, &chore_key(bucket.incarnation, chore)).await?;
+        Ok(read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok()))
+    }
+
+    /// Says what is `left` of it; it ends when nobody is owed.
+    pub async fn note_removal(
+        &self,
+        bucket: &Bucket,
+        chore: &str,
+        left: &OwedRemoval,
+    ) -> Result<()> {
+        let left = Some(left).filter(|left| !left.owed.is_empty());
+        self.set_chore(chore_key(bucket.incarnation, chore), left).await
+    }
+
+    pub(super) async fn begin_catching_up(&self, bucket: Incarnation) -> Result<()> {
+        self.set_chore(chore_key(bucket, CATCHING_UP), Some(&Bookmark::None)).await
+    }
+
+    /// Whether there may be versions that do not say yet that they are owed.
+    pub async fn is_catching_up(&self, bucket: &Bucket) -> Result<bool> {
+        let key = chore_key(bucket.incarnation, CATCHING_UP);
+        Ok(bucket.replication.is_some() && self.read_key(SYSTEM_SET, &key).await?.live().is_some())
+    }
+
+    /// Has the next page of versions note what they owe by rules that came after them. Answers whether there is more.
+    pub async fn catch_up_with_rules(&self, bucket: &Bucket) -> Result<bool> {
+        let key = chore_key(bucket.incarnation, CATCHING_UP);
+        let before = self.read_key(SYSTEM_SET, &key).await?;
+        let Some(chore) = before.live() else { return Ok(false) };
+        let bookmark: Bookmark = serde_json::from_slice(&chore.metadata()).unwrap_or_default();
+        // In this order: rules are named before their chore is written.
+        let bucket = self.bucket(&bucket.name).await?;
+        let next = match self.replication(&bucket).await?.filter(|rules| rules.send_existing()) {
+            Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark).await?,
+            None => None,
+        };
+        let left = next.is_some().then_some(&next);
+        match self.write_chore(key, (&before, before.condition()), left).await {
+            // It has begun anew.
+            Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(true),
+            written => written.map(|()| next.is_some()),
+        }
+    }
+
+    async fn catch_up_behind(
+        &self,
+        bucket: &Bucket,
+        rules: &Rules,
+        bookmark: Bookmark,
+    ) -> Result<Bookmark> {
+        let after = bookmark.and_then(|(key, name)| {
+            Some(VersionsFrom::Version(key.into(), VersionName::parse(&name)?))
+        });
+        let (name, prefix) = (bucket.name.clone(), Bytes::new());
+        let list = ListVersions { bucket: name, prefix, delimiter: None, after, limit: PAGE };
+        let listing = self.list_versions(list).await?;
+        let lacking = lacking(bucket, rules, listing.entries);
+        let keys: Vec<_> = lacking.chunk_by(|one, next| one.0 == next.0).collect();
+        let owe = async |versions: &[(Bytes, VersionName, Targets)]| {
+            for (key, name, owed) in versions {
+                self.change_tab(bucket, key, *name, |tab, _| tab.owed.extend(owed)).await?;
+            }
+            Ok::<(), Error>(())
+        };
+        for keys in keys.chunks(KEYS_IN_FLIGHT) {
+            try_join_all(keys.iter().map(|versions| owe(versions))).await?;
+        }
+        Ok(match listing.next {
+            Some(VersionsFrom::Version(key, name)) => {
+                Some((String::from_utf8_lossy(&key).into_owned(), name.to_string()))
+            }
+            _ => None,
+        })
+    }
+}
+
+/// Which targets lack which of these versions, and are not owed them yet. The oldest of a key comes first.
+fn lacking(
+    bucket: &Bucket,
+    rules: &Rules,
+    entries: Vec<ListedVersion>,
+) -> Vec<(Bytes, VersionName, Targets)> {
+    let mut lacking = Vec::new();
+    // A delete marker goes by the tags of what it covers.
+    let mut covered = (Bytes::new(), Tags::new());
+    for entry in entries.into_iter().rev() {
+        let ListedVersion::Version { object, name, is_marker, .. } = entry else { continue };
+        if !is_marker || covered.0 != object.key {
+            covered = (object.key.clone(), object.attributes().1);
+        }
+        let tab = Tab::of(object.kept);
+        let mut owed = rules.owed(News::Existing { is_marker }, &object.key, Some(&covered.1));
+        owed.retain(|target| !tab.owed.contains(target) && !tab.arrived.contains(target));
+        let is_versioned = bucket.versioning_of(&object.key) == Versioning::Enabled;
+        if is_versioned && !tab.is_replica && !object.is_lost && !owed.is_empty() {
+            lacking.push((object.key, name, owed));
+        }
+    }
+    lacking
+}

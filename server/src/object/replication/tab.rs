@@ -1,0 +1,69 @@
+//! The tab of a version: whether it is a replica, which targets have it, and which are owed it. It rests among the
+//! metadata of its record, as `docs/format.md` says.
+//!
+//! Invariant: a record has replication pending exactly while its tab names a target that is owed.
+
+use basalt_engine::record::{Fields, GivenId, Pending};
+use bytes::Bytes;
+
+use crate::object::metadata::{tab_in, with_tab};
+use crate::replication::{TargetId, Targets};
+
+const REPLICA: &str = "REPLICA";
+const FAILED: &str = "FAILED";
+
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(in crate::object) struct Tab {
+    pub is_replica: bool,
+    /// The last try to send it did.
+    pub has_failed: bool,
+    /// Who lacks the version, or its present tags or protection.
+    pub owed: Targets,
+    pub arrived: Targets,
+    /// In an upload alone: the id of the replica that it is to become.
+    pub id_to_be: Option<GivenId>,
+}
+
+impl Tab {
+    pub(in crate::object) fn replica() -> Self {
+        Self { is_replica: true, ..Self::default() }
+    }
+
+    pub(in crate::object) fn of(metadata: Bytes) -> Self {
+        let Some((status, words)) = tab_in(metadata) else { return Self::default() };
+        let after = |sign| words.split(' ').filter_map(move |word| word.strip_prefix(sign));
+        Self {
+            is_replica: status == REPLICA,
+            has_failed: status == FAILED,
+            owed: after('-').filter_map(TargetId::parse).collect(),
+            arrived: after('+').filter_map(TargetId::parse).collect(),
+            id_to_be: after('=').find_map(|id| GivenId::new(id.as_bytes())),
+        }
+    }
+
+    /// As clients are told.
+    fn status(&self) -> Option<&'static str> {
+        match (self.is_replica, self.owed.is_empty()) {
+            (true, _) => Some(REPLICA),
+            (false, false) => Some(if self.has_failed { FAILED } else { "PENDING" }),
+            (false, true) => (!self.arrived.is_empty()).then_some("COMPLETED"),
+        }
+    }
+
+    /// The same metadata with this tab.
+    pub(in crate::object) fn among(&self, metadata: Bytes) -> Bytes {
+        let owed = self.owed.iter().map(|target| format!("-{target}"));
+        let arrived = self.arrived.iter().map(|target| format!("+{target}"));
+        let id = self.id_to_be.map(|id| format!("={}", id.as_str()));
+        let words = owed.chain(arrived).chain(id).collect::<Vec<_>>().join(" ");
+        with_tab(metadata, self.status().map(|status| (status, words.as_str())))
+    }
+
+    pub(in crate::object) fn write(&self, fields: &mut Fields) {
+        fields.metadata = self.among(fields.metadata.clone());
+        fields.annex.pending = match self.owed.is_empty() {
+            true => fields.annex.pending.without(Pending::REPLICATION),
+            false => fields.annex.pending.with(Pending::REPLICATION),
+        };
+    }
+}

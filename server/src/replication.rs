@@ -1,0 +1,174 @@
+//! What the replication rules of a bucket say: which of its targets are owed what. Nothing here waits.
+//!
+//! Invariant: for each target, the enabled rule of the highest priority whose filter holds decides alone.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::object::Tags;
+
+/// What the ARN of a target begins with; its region, a UUID and its bucket follow.
+pub const ARN_PREFIX: &str = "arn:minio:replication:";
+
+/// Tells the targets of one bucket apart: the first eight digits of the UUID in the ARN.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct TargetId(u32);
+
+pub type Targets = BTreeSet<TargetId>;
+
+impl TargetId {
+    pub fn parse(digits: &str) -> Option<Self> {
+        u32::from_str_radix(digits, 16).ok().map(Self)
+    }
+
+    pub fn of_arn(arn: &str) -> Option<Self> {
+        let (_region, rest) = arn.strip_prefix(ARN_PREFIX)?.split_once(':')?;
+        Self::parse(rest.get(..8)?)
+    }
+}
+
+impl fmt::Display for TargetId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.0)
+    }
+}
+
+/// A random UUID, of 122 of these bits.
+pub fn uuid(bits: u128) -> String {
+    let digits = format!("{:032x}", bits & !(0xf << 76 | 3 << 62) | 4 << 76 | 2 << 62);
+    [0..8, 8..12, 12..16, 16..20, 20..32].map(|group| &digits[group]).join("-")
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Rules(pub Vec<Rule>);
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Rule {
+    pub id: String,
+    pub is_enabled: bool,
+    pub priority: u32,
+    pub prefix: String,
+    pub tags: Tags,
+    pub arn: String,
+    pub target: TargetId,
+    /// The storage class of replicas, where that is not the one of their source.
+    pub class: Option<String>,
+    pub sends_markers: bool,
+    pub sends_removals: bool,
+    pub sends_existing: bool,
+    pub sends_changes_of_replicas: bool,
+}
+
+/// What may have to be sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum News {
+    /// A new version, or other tags or protection of one.
+    Version,
+    Marker,
+    Removal,
+    /// A version that was there before the rules.
+    Existing {
+        is_marker: bool,
+    },
+    /// Other tags or protection that a client gave to a replica.
+    ChangeOfReplica,
+}
+
+impl Rule {
+    fn holds(&self, key: &[u8], tags: Option<&Tags>) -> bool {
+        let has_tags = |tags: &Tags| self.tags.iter().all(|tag| tags.contains(tag));
+        self.is_enabled && key.starts_with(self.prefix.as_bytes()) && tags.is_none_or(has_tags)
+    }
+
+    fn sends(&self, news: News) -> bool {
+        match news {
+            News::Version => true,
+            News::Marker => self.sends_markers,
+            News::Removal => self.sends_removals,
+            News::Existing { is_marker } => {
+                self.sends_existing && (self.sends_markers || !is_marker)
+            }
+            News::ChangeOfReplica => self.sends_changes_of_replicas,
+        }
+    }
+}
+
+impl Rules {
+    /// All that a rule names, be it disabled.
+    pub fn targets(&self) -> Targets {
+        self.0.iter().map(|rule| rule.target).collect()
+    }
+
+    /// Without `tags` only prefixes are asked about.
+    pub fn deciding(&self, target: TargetId, key: &[u8], tags: Option<&Tags>) -> Option<&Rule> {
+        let holding = self.0.iter().filter(|rule| rule.target == target && rule.holds(key, tags));
+        holding.max_by_key(|rule| rule.priority)
+    }
+
+    pub fn owed(&self, news: News, key: &[u8], tags: Option<&Tags>) -> Targets {
+        let is_owed = |target: &TargetId| {
+            self.deciding(*target, key, tags).is_some_and(|rule| rule.sends(news))
+        };
+        self.targets().into_iter().filter(is_owed).collect()
+    }
+
+    /// Whether what is owed to the target waits, because all of its rules are disabled.
+    pub fn is_paused(&self, target: TargetId) -> bool {
+        !self.0.iter().any(|rule| rule.target == target && rule.is_enabled)
+    }
+
+    pub fn send_existing(&self) -> bool {
+        self.0.iter().any(|rule| rule.is_enabled && rule.sends_existing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rule(target: u32, priority: u32, prefix: &str) -> Rule {
+        Rule {
+            id: priority.to_string(),
+            is_enabled: true,
+            priority,
+            prefix: prefix.to_owned(),
+            tags: Vec::new(),
+            arn: String::new(),
+            target: TargetId(target),
+            class: None,
+            sends_markers: true,
+            sends_removals: false,
+            sends_existing: false,
+            sends_changes_of_replicas: false,
+        }
+    }
+
+    #[test]
+    fn the_highest_rule_that_holds_decides_for_its_target() {
+        let tags = vec![("a".to_owned(), "b".to_owned())];
+        let rules = Rules(vec![
+            rule(1, 1, ""),
+            Rule { sends_markers: false, ..rule(1, 2, "kept/") },
+            Rule { is_enabled: false, ..rule(1, 3, "kept/") },
+            Rule { tags: tags.clone(), ..rule(2, 4, "") },
+        ]);
+        let owed = |news, key: &str, tags: &Tags| -> Vec<u32> {
+            rules.owed(news, key.as_bytes(), Some(tags)).iter().map(|target| target.0).collect()
+        };
+        assert_eq!(owed(News::Version, "kept/a", &Vec::new()), [1]);
+        assert_eq!(owed(News::Version, "kept/a", &tags), [1, 2]);
+        assert_eq!(owed(News::Marker, "kept/a", &tags), [2]);
+        assert_eq!(owed(News::Marker, "other", &Vec::new()), [1]);
+        assert!(owed(News::Removal, "other", &tags).is_empty());
+    }
+
+    #[test]
+    fn an_arn_tells_its_target() {
+        assert_eq!(uuid(u128::MAX), "ffffffff-ffff-4fff-bfff-ffffffffffff");
+        let arn = format!("{ARN_PREFIX}eu:{}:bucket", uuid(0xab << 96));
+        assert_eq!(TargetId::of_arn(&arn), Some(TargetId(0xab)));
+        assert_eq!(TargetId::of_arn("arn:aws:s3:::bucket"), None);
+    }
+}

@@ -1,0 +1,77 @@
+//! Replication of buckets, as far as S3 is spoken for it: the rules of a bucket here and in `document`, its `targets`,
+//! what other stores send (`receiving`), and what is sent to them (`sender`, `sending`, `remote`, `figures`).
+//!
+//! Invariant: rules name no target but those that were set for their bucket.
+
+mod document;
+mod figures;
+pub(super) mod receiving;
+mod remote;
+mod sender;
+mod sending;
+mod targets;
+#[cfg(test)]
+mod tests;
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use http::StatusCode;
+
+use super::Server;
+use super::answer::{self, Answer};
+use super::error::{Code, Failure};
+use super::request::Request;
+use crate::admin::refusal::{Reason, Refusal};
+use crate::object::{Error, Versioning};
+pub(super) use targets::refuse_own_source;
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    pub(super) async fn get_replication(&self, request: &Request) -> Result<Answer<M, R>, Failure> {
+        let bucket = self.store().bucket(request.bucket()).await?;
+        let rules = self.store().replication(&bucket).await?;
+        let rules = rules.ok_or_else(|| Failure::of(Code::ReplicationConfigurationNotFound))?;
+        Ok(match request.parameter("replication-metrics") {
+            Some(version) => {
+                answer::json(self.replication_metrics(&bucket, &rules, version).await?)
+            }
+            None => answer::xml(document::write(&rules)),
+        })
+    }
+
+    pub(super) async fn put_replication(
+        &self,
+        request: &Request,
+        text: &[u8],
+    ) -> Result<Answer<M, R>, Failure> {
+        let bucket = self.store().bucket(request.bucket()).await?;
+        let mut rules = document::parse(text)?;
+        if bucket.versioning != Versioning::Enabled {
+            return Err(Error::ReplicationNeedsVersions.into());
+        }
+        let targets = self.targets_of(&bucket).await?;
+        for rule in &mut rules.0 {
+            if !targets.iter().any(|target| target.arn == rule.arn) {
+                let what = format!("{}; `mc replicate add` sets one", rule.arn);
+                return Err(Refusal::because(Reason::RemoteTargetMissing, what).into());
+            }
+            if rule.id.is_empty() {
+                rule.id = format!("{:032x}", self.inner.runtime.random_u128());
+            }
+        }
+        self.store().set_replication(&bucket.name, Some(&rules)).await?;
+        Ok(answer::empty(StatusCode::OK))
+    }
+
+    /// The targets go with the rules.
+    pub(super) async fn delete_replication(
+        &self,
+        request: &Request,
+    ) -> Result<Answer<M, R>, Failure> {
+        let bucket = self.store().bucket(request.bucket()).await?;
+        if bucket.replication.is_some() {
+            self.store().set_replication(&bucket.name, None).await?;
+            self.forget_targets(&bucket.name).await;
+        }
+        Ok(answer::empty(StatusCode::NO_CONTENT))
+    }
+}

@@ -1,0 +1,422 @@
+//! Who sends what is owed, and when: it goes round what drives have pending, works on several keys at a time, and lets
+//! what has failed wait longer each time.
+//!
+//! Invariants: one key is worked on by one task, oldest version first, and no target is sent a version while it lacks an
+//! older one that it is owed. Nothing is kept here but pauses and figures: a sender may end at any moment.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::units::Incarnation;
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+use futures_channel::mpsc;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+
+use super::figures::Unwritten;
+use super::remote::{Remote, Trouble};
+use super::sending::{Sending, Sent};
+use crate::identity::RemoteTarget;
+use crate::object::{Bucket, Debt, Error, Owing, Result, Subject, Sweep, VersionName};
+use crate::replication::{Rules, TargetId, Targets};
+use crate::s3::Server;
+
+const KEYS_IN_FLIGHT: usize = 16;
+/// Between two looks at what is pending, where the last has seen all of it.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Between two pages of a backlog of which nothing arrives.
+const REST: Duration = Duration::from_millis(100);
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+/// Of a key; each target has its own.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+const PAUSES_MAX: usize = 50_000;
+/// For so long a target is gone by as it was read.
+const TARGET_LASTS: Duration = Duration::from_secs(2);
+/// The log tells of one kind of refusal by one target so often.
+const TOLD_EVERY: Duration = Duration::from_secs(3600);
+/// A removal that has not happened after this was refused, or its request has failed.
+const REMOVAL_TAKES_MS: u64 = 3600 * 1000;
+
+/// A wait that grows.
+#[derive(Clone, Copy)]
+struct Pause {
+    length: Duration,
+    until: Moment,
+}
+
+impl Pause {
+    fn after(former: Option<Self>, max: Duration, now: Moment) -> Self {
+        let length = former.map_or(FIRST_PAUSE, |former| former.length * 2).min(max);
+        Self { length, until: now.plus(length) }
+    }
+}
+
+/// What is known of the way to one target.
+#[derive(Default)]
+struct Link {
+    target: Option<(Rc<RemoteTarget>, Moment)>,
+    /// While it takes nothing.
+    pause: Option<Pause>,
+    told: BTreeMap<String, Moment>,
+}
+
+struct Sender<M: Mailbox, R: Runtime> {
+    server: Server<M, R>,
+    /// The keys that are worked on; the empty one stands for the catching up.
+    busy: RefCell<BTreeSet<(Incarnation, Bytes)>>,
+    pauses: RefCell<BTreeMap<Owing, Pause>>,
+    links: RefCell<BTreeMap<(Incarnation, TargetId), Link>>,
+    unwritten: RefCell<BTreeMap<String, BTreeMap<TargetId, Unwritten>>>,
+    has_got_on: Cell<bool>,
+}
+
+/// A bucket as it was at the beginning of a turn.
+struct Source {
+    bucket: Bucket,
+    /// None where the bucket has no more.
+    rules: Rc<Rules>,
+}
+
+/// What is done for a target.
+#[derive(Clone, Copy)]
+enum Task<'a> {
+    Version(&'a Debt),
+    Removal { name: &'a str, alias: &'a str },
+}
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    /// Runs for as long as the core does, and sends while it `is_in_charge`.
+    pub async fn replicate_forever(self, is_in_charge: impl AsyncFn() -> bool) {
+        let runtime = self.inner.runtime.clone();
+        let sender = Rc::new(Sender {
+            server: self,
+            busy: RefCell::default(),
+            pauses: RefCell::default(),
+            links: RefCell::default(),
+            unwritten: RefCell::default(),
+            has_got_on: Cell::new(false),
+        });
+        let (room, mut rooms) = mpsc::unbounded();
+        let give_back = move || room.unbounded_send(()).unwrap_or_default();
+        (0..KEYS_IN_FLIGHT).for_each(|_| give_back());
+        let (mut sweep, mut names) = (Sweep::default(), BTreeMap::new());
+        let mut written = runtime.now();
+        loop {
+            let found = match is_in_charge().await {
+                true => sweep.turn(sender.server.store()).await,
+                false => Vec::new(),
+            };
+            let is_under_way = sweep.is_under_way() && !found.is_empty();
+            let found: Vec<Owing> =
+                found.into_iter().filter(|owing| sender.is_due(owing)).collect();
+            for owings in found.chunk_by(|one, next| one.bucket == next.bucket) {
+                let Some(source) = sender.source(owings[0].bucket, &mut names).await else {
+                    continue;
+                };
+                for owing in owings {
+                    rooms.next().await;
+                    let (sender, source) = (Rc::clone(&sender), Rc::clone(&source));
+                    let (owing, give_back) = (owing.clone(), give_back.clone());
+                    runtime.spawn(async move {
+                        Box::pin(sender.work(&source, owing)).await;
+                        give_back();
+                    });
+                }
+            }
+            if runtime.now().since(written) >= INTERVAL {
+                sender.write_figures().await;
+                written = runtime.now();
+            }
+            match (is_under_way, sender.has_got_on.take()) {
+                (true, true) => {}
+                (false, false) => runtime.sleep(INTERVAL).await,
+                _ => runtime.sleep(REST).await,
+            }
+        }
+    }
+}
+
+impl<M: Mailbox, R: Runtime> Sender<M, R> {
+    fn now(&self) -> Moment {
+        self.server.inner.runtime.now()
+    }
+
+    fn is_due(&self, owing: &Owing) -> bool {
+        self.pauses.borrow().get(owing).is_none_or(|pause| pause.until <= self.now())
+    }
+
+    /// `None` where nothing can be done for the bucket now. `names` are those that buckets were found to have.
+    async fn source(
+        &self,
+        incarnation: Incarnation,
+        names: &mut BTreeMap<Incarnation, String>,
+    ) -> Option<Rc<Source>> {
+        // That the first set cannot be read is logged by who watches its drives.
+        let store = self.server.store();
+        if !names.contains_key(&incarnation) {
+            let buckets = store.buckets().await.ok()?;
+            *names = buckets.into_iter().map(|bucket| (bucket.incarnation, bucket.name)).collect();
+            self.links.borrow_mut().retain(|(bucket, _), _| names.contains_key(bucket));
+        }
+        let bucket = store.bucket(names.get(&incarnation)?).await.ok()?;
+        let rules = store.replication(&bucket).await.ok()?.unwrap_or(Rc::new(Rules(Vec::new())));
+        (bucket.incarnation == incarnation).then(|| Rc::new(Source { bucket, rules }))
+    }
+
+    async fn work(&self, source: &Source, owing: Owing) {
+        let (store, bucket) = (self.server.store(), &source.bucket);
+        let outcome = match &owing.subject {
+            Subject::Versions(key) => {
+                self.alone(bucket, key, self.send_versions(source, key)).await
+            }
+            Subject::Removal(chore) => self.send_removal(source, chore).await,
+            Subject::CatchingUp => {
+                let page = async { store.catch_up_with_rules(bucket).await.map(|_| true) };
+                self.alone(bucket, &Bytes::new(), page).await
+            }
+        };
+        if let Err(error) = &outcome {
+            tracing::debug!(bucket = bucket.name, ?owing, %error, "what is owed is left for later");
+        }
+        let (mut pauses, now) = (self.pauses.borrow_mut(), self.now());
+        match outcome {
+            Ok(None) => {}
+            Ok(Some(true)) => {
+                self.has_got_on.set(true);
+                pauses.remove(&owing);
+            }
+            Ok(Some(false)) | Err(_) => {
+                if pauses.len() >= PAUSES_MAX {
+                    pauses.clear();
+                }
+                let pause = Pause::after(pauses.get(&owing).copied(), PAUSE_MAX, now);
+                pauses.insert(owing, pause);
+            }
+        }
+    }
+
+    /// `None` where another task is at the key. Otherwise whether the `work` got on.
+    async fn alone(
+        &self,
+        bucket: &Bucket,
+        key: &Bytes,
+        work: impl Future<Output = Result<bool>>,
+    ) -> Result<Option<bool>> {
+        let claim = (bucket.incarnation, key.clone());
+        if !self.busy.borrow_mut().insert(claim.clone()) {
+            return Ok(None);
+        }
+        let outcome = work.await;
+        self.busy.borrow_mut().remove(&claim);
+        outcome.map(Some)
+    }
+
+    /// Those of `owed` that no rule names any more. A write may have gone by newer rules than the turn has.
+    async fn unnamed(&self, source: &Source, owed: &Targets) -> Result<Targets> {
+        if owed.is_subset(&source.rules.targets()) {
+            return Ok(Targets::new());
+        }
+        let store = self.server.store();
+        let rules = store.replication(&store.bucket(&source.bucket.name).await?).await?;
+        Ok(owed - &rules.map(|rules| rules.targets()).unwrap_or_default())
+    }
+
+    async fn send_versions(&self, source: &Source, key: &Bytes) -> Result<bool> {
+        let (store, bucket) = (self.server.store(), &source.bucket);
+        let (mut behind, mut has_got_on) = (Targets::new(), false);
+        for debt in store.debts(bucket, key).await? {
+            let (mut arrived, mut has_failed) = (Targets::new(), false);
+            let mut void = self.unnamed(source, &debt.owed).await?;
+            let targets = &(&debt.owed - &void) - &behind;
+            for (target, sent) in self.send(source, key, &targets, Task::Version(&debt)).await {
+                match sent {
+                    Some(Ok(Sent::Arrived(_))) => drop(arrived.insert(target)),
+                    Some(Ok(Sent::Void)) => drop(void.insert(target)),
+                    unsent => {
+                        has_failed |= unsent.is_some();
+                        if !debt.is_replica && !debt.arrived.contains(&target) {
+                            behind.insert(target);
+                        }
+                    }
+                }
+            }
+            store.note_debt((bucket, key), &debt, (&arrived, &void), has_failed).await?;
+            has_got_on |= !arrived.is_empty() || !void.is_empty();
+        }
+        Ok(has_got_on)
+    }
+
+    async fn send_removal(&self, source: &Source, chore: &str) -> Result<Option<bool>> {
+        let (store, bucket) = (self.server.store(), &source.bucket);
+        let Some(mut removal) = store.owed_removal(bucket, chore).await? else {
+            return Ok(Some(false));
+        };
+        let (key, name) = (Bytes::from(removal.key.clone()), VersionName::parse(&removal.name));
+        let send = async {
+            let mut done = self.unnamed(source, &removal.owed).await?;
+            let now_ms = self.server.inner.runtime.wall().0;
+            match store.head(&bucket.name, &key, name).await {
+                Err(Error::NoSuchVersion) => {
+                    let task = Task::Removal { name: &removal.name, alias: &removal.alias };
+                    let sent = self.send(source, &key, &(&removal.owed - &done), task).await;
+                    done.extend(
+                        sent.iter().filter(|one| matches!(one.1, Some(Ok(_)))).map(|one| one.0),
+                    );
+                }
+                Ok(_) | Err(Error::IsMarker { .. } | Error::Lost { .. }) => {
+                    if now_ms > removal.asked_ms + REMOVAL_TAKES_MS {
+                        done.clone_from(&removal.owed);
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+            if done.is_empty() {
+                return Ok(false);
+            }
+            removal.owed = &removal.owed - &done;
+            store.note_removal(bucket, chore, &removal).await.map(|()| true)
+        };
+        self.alone(bucket, &key, send).await
+    }
+
+    /// To all at the same time. `None` for a target that is not tried now.
+    async fn send(
+        &self,
+        source: &Source,
+        key: &Bytes,
+        targets: &Targets,
+        task: Task<'_>,
+    ) -> Vec<(TargetId, Option<std::result::Result<Sent, Trouble>>)> {
+        let (bucket, rules) = (&source.bucket, &*source.rules);
+        let to_one = async |id: TargetId| {
+            if rules.is_paused(id) || !self.may_try(bucket, id) {
+                return None;
+            }
+            let target = self.target(bucket, id).await;
+            let sent = match &target {
+                Ok(target) => {
+                    let remote = Remote { server: &self.server, target };
+                    let sending = Sending { remote, target: id, rules, bucket, key };
+                    match task {
+                        Task::Version(debt) => sending.version(debt).await,
+                        Task::Removal { name, alias } => sending.removal(name, alias).await,
+                    }
+                }
+                Err(trouble) => Err(trouble.clone()),
+            };
+            self.note((bucket, key), (id, target.ok().as_deref()), &sent);
+            self.count(bucket, id, task, &sent);
+            Some(sent)
+        };
+        let sent = join_all(targets.iter().map(|id| to_one(*id))).await;
+        targets.iter().copied().zip(sent).collect()
+    }
+
+    /// After its pause one tries a target, and the others go on waiting.
+    fn may_try(&self, bucket: &Bucket, id: TargetId) -> bool {
+        let (mut links, now) = (self.links.borrow_mut(), self.now());
+        let link = links.entry((bucket.incarnation, id)).or_default();
+        let max = link.target.as_ref().map(|(target, _)| Duration::from_secs(target.pause_max_s));
+        match link.pause {
+            Some(pause) if now < pause.until => return false,
+            Some(_) => link.pause = Some(Pause::after(link.pause, max.unwrap_or(PAUSE_MAX), now)),
+            None => {}
+        }
+        true
+    }
+
+    async fn target(
+        &self,
+        bucket: &Bucket,
+        id: TargetId,
+    ) -> std::result::Result<Rc<RemoteTarget>, Trouble> {
+        let (link, now) = ((bucket.incarnation, id), self.now());
+        let known = self.links.borrow().get(&link).and_then(|link| link.target.clone());
+        if let Some((target, _)) = known.filter(|(_, read)| now.since(*read) < TARGET_LASTS) {
+            return Ok(target);
+        }
+        let target = self.server.target(bucket, id).await;
+        let target = Rc::new(target.map_err(|failure| Trouble::of_target(failure.message))?);
+        self.links.borrow_mut().entry(link).or_default().target = Some((Rc::clone(&target), now));
+        Ok(target)
+    }
+
+    /// Lets a target pause or go on, and tells the operator what is new.
+    fn note(
+        &self,
+        (bucket, key): (&Bucket, &Bytes),
+        (id, target): (TargetId, Option<&RemoteTarget>),
+        sent: &std::result::Result<Sent, Trouble>,
+    ) {
+        let (mut links, now) = (self.links.borrow_mut(), self.now());
+        let link = links.entry((bucket.incarnation, id)).or_default();
+        let target =
+            target.map_or(id.to_string(), |one| format!("{}/{}", one.endpoint, one.bucket));
+        let bucket = &bucket.name;
+        match sent {
+            Err(trouble) if trouble.is_of_target => {
+                if link.pause.is_none() {
+                    link.pause = Some(Pause::after(None, PAUSE_MAX, now));
+                    tracing::warn!(
+                        bucket,
+                        target,
+                        "replication waits, and goes on when the target takes it again: {trouble}"
+                    );
+                }
+            }
+            Err(trouble) => {
+                if trouble.status.is_some() {
+                    link.pause = None;
+                }
+                link.told.retain(|_, told| now.since(*told) < TOLD_EVERY);
+                if !link.told.contains_key(&trouble.code) {
+                    link.told.insert(trouble.code.clone(), now);
+                    let key = String::from_utf8_lossy(key);
+                    tracing::warn!(bucket, target, %key, "a version is not replicated, and is tried again; others of this kind are not logged for an hour: {trouble}");
+                }
+            }
+            Ok(Sent::Arrived(_)) => {
+                if link.pause.take().is_some() {
+                    // What has waited for it need not wait out its own pause.
+                    self.pauses.borrow_mut().clear();
+                    tracing::info!(bucket, target, "replication goes on");
+                }
+            }
+            Ok(Sent::Void) => {}
+        }
+    }
+
+    fn count(
+        &self,
+        bucket: &Bucket,
+        id: TargetId,
+        task: Task<'_>,
+        sent: &std::result::Result<Sent, Trouble>,
+    ) {
+        let mut all = self.unwritten.borrow_mut();
+        let unwritten = all.entry(bucket.name.clone()).or_default().entry(id).or_default();
+        unwritten.is_down = sent.as_ref().is_err_and(|trouble| trouble.is_of_target);
+        match (sent, task) {
+            (Ok(Sent::Arrived(bytes)), Task::Version(debt)) if !debt.is_marker => {
+                unwritten
+                    .sent
+                    .add(u64::from(!debt.is_replica && !debt.arrived.contains(&id)), *bytes);
+            }
+            (Ok(_), _) => {}
+            (Err(_), Task::Version(debt)) => unwritten.failed.add(1, debt.size),
+            (Err(_), Task::Removal { .. }) => unwritten.failed.add(1, 0),
+        }
+    }
+
+    async fn write_figures(&self) {
+        for (bucket, unwritten) in self.unwritten.take() {
+            if let Err(error) = self.server.write_figures(&bucket, unwritten).await {
+                tracing::debug!(bucket, %error, "figures of replication are left out");
+            }
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! One version, delete marker or removal on its way to one target, in the requests that MinIO makes of it.
+//!
+//! Invariants: whatever is sent may be sent again. A version counts as arrived only under its id, and with the MD5 of
+//! its bytes compared. Of a body no more is in memory than of any that is read.
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use futures_util::stream;
+use http::{Method, StatusCode};
+use md5::{Digest, Md5};
+
+use super::receiving::{MARKER, MODIFIED, REPLICA, REQUEST, STATUS};
+use super::remote::{Call, Remote, Trouble};
+use crate::object::{Body, Bucket, Debt, Error, ObjectInfo, ObjectPart, Span, VersionName};
+use crate::outgoing::{Flow, Response};
+use crate::replication::{Rules, TargetId};
+use crate::s3::attributes::{self, unquoted};
+use crate::s3::lock::words::{HOLD, MODE, UNTIL, hold_name, mode_name};
+use crate::s3::versioning::VERSION_ID;
+use crate::s3::xml::{self, Writer};
+use crate::s3::{date, encoded};
+
+/// What became of a debt to one target.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Sent {
+    /// With so many bytes.
+    Arrived(u64),
+    /// There is nothing to send: the version is gone or lost, or is a replica that the target does not have.
+    Void,
+}
+
+/// What is sent of one key.
+pub(super) struct Sending<'a, M: Mailbox, R: Runtime> {
+    pub(super) remote: Remote<'a, M, R>,
+    pub(super) target: TargetId,
+    pub(super) rules: &'a Rules,
+    pub(super) bucket: &'a Bucket,
+    pub(super) key: &'a Bytes,
+}
+
+fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {
+    answer.headers.get(name)?.to_str().ok()
+}
+
+/// A target that encrypts may make ETags of other bytes.
+fn is_encrypted(answer: &Response) -> bool {
+    answer.headers.contains_key("x-amz-server-side-encryption")
+}
+
+/// A store that knows nothing of replicas would make a version of its own.
+fn check_id(answer: &Response, id: &str) -> Result<(), Trouble> {
+    match header(answer, VERSION_ID.as_str()) == Some(id) {
+        true => Ok(()),
+        false => Err(Trouble::of_target(
+            "it does not keep the ids of versions; is its versioning enabled?",
+        )),
+    }
+}
+
+impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
+    pub(super) async fn version(&self, debt: &Debt) -> Result<Sent, Trouble> {
+        let store = self.remote.server.store();
+        let found = match store.head_with_parts(&self.bucket.name, self.key, Some(debt.name)).await
+        {
+            Ok(found) => Some(found),
+            Err(Error::IsMarker { .. }) => None,
+            Err(Error::NoSuchVersion | Error::Lost { .. }) => return Ok(Sent::Void),
+            Err(error) => return Err(Trouble::own(error)),
+        };
+        let (id, is_there) = self.find(&debt.name.to_string(), &debt.alias).await?;
+        let (answer, bytes) = match (found, is_there) {
+            (None, true) => return Ok(Sent::Arrived(0)),
+            (_, false) if debt.is_replica => return Ok(Sent::Void),
+            (None, false) => {
+                let mut call = self.of_replica(Method::DELETE, &id, "")?;
+                call.set(MARKER, "true")?;
+                call.set(MODIFIED, &date::precise(debt.modified_ms))?;
+                (self.remote.ask(call).await?, 0)
+            }
+            (Some((info, _)), true) => (self.amend(&id, &info).await?, 0),
+            (Some((info, parts)), false) if parts.is_empty() => {
+                (self.whole(&id, debt.name, &info).await?, info.size)
+            }
+            (Some((info, parts)), false) => {
+                (self.in_parts(&id, debt.name, &info, &parts).await?, info.size)
+            }
+        };
+        check_id(&answer, &id).map(|()| Sent::Arrived(bytes))
+    }
+
+    pub(super) async fn removal(&self, name: &str, alias: &str) -> Result<Sent, Trouble> {
+        let (id, is_there) = self.find(name, alias).await?;
+        if is_there {
+            self.remote.ask(self.of_replica(Method::DELETE, &id, "")?).await?;
+        }
+        Ok(Sent::Arrived(0))
+    }
+
+    /// What the version is called at the target, and whether it is there. The target's own null version is another one.
+    async fn find(&self, name: &str, alias: &str) -> Result<(String, bool), Trouble> {
+        let mut id = if name == VersionName::Null.to_string() { alias } else { name };
+        loop {
+            let mut call =
+                Call::of_object(Method::HEAD, self.key, format!("versionId={}", encoded(id)));
+            // MinIO would look for it at its own targets.
+            call.set("x-minio-source-proxy-request", "false")?;
+            let Err(trouble) = self.remote.ask(call).await else {
+                return Ok((id.to_owned(), true));
+            };
+            match trouble.status {
+                Some(StatusCode::METHOD_NOT_ALLOWED) => return Ok((id.to_owned(), true)),
+                Some(StatusCode::NOT_FOUND) => return Ok((id.to_owned(), false)),
+                Some(StatusCode::BAD_REQUEST) if id != alias => id = alias,
+                // The answer to a HEAD does not say why.
+                Some(StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST) => {
+                    let why = self.remote.ask(Call::of_bucket(Method::GET, "versioning")).await;
+                    return Err(why.err().filter(|why| why.is_of_target).unwrap_or(trouble));
+                }
+                _ => return Err(trouble),
+            }
+        }
+    }
+
+    fn call(&self, method: Method, query: String) -> Result<Call, Trouble> {
+        let mut call = Call::of_object(method, self.key, query);
+        call.set(REQUEST, "true").map(|()| call)
+    }
+
+    fn of_replica(&self, method: Method, id: &str, subresource: &str) -> Result<Call, Trouble> {
+        let mut call = self.call(method, format!("{subresource}versionId={}", encoded(id)))?;
+        call.set(STATUS, REPLICA).map(|()| call)
+    }
+
+    /// Says all of a version but its bytes.
+    fn describe(&self, call: &mut Call, info: &ObjectInfo) -> Result<(), Trouble> {
+        let now_ms = self.remote.server.inner.runtime.wall().0;
+        for (name, value) in info.metadata.iter().filter(|(name, _)| name != STATUS) {
+            call.set(name, &attributes::sent(name, value))?;
+        }
+        let rule = self.rules.deciding(self.target, self.key, Some(&info.tags));
+        let class = rule.and_then(|rule| rule.class.as_deref());
+        call.set(
+            "x-amz-storage-class",
+            class.unwrap_or(attributes::storage_class_name(info.class)),
+        )?;
+        call.set(MODIFIED, &date::precise(info.modified_ms))?;
+        call.set("x-minio-source-etag", &info.etag.to_string())?;
+        if !info.tags.is_empty() {
+            let pair =
+                |(key, value): &(String, String)| format!("{}={}", encoded(key), encoded(value));
+            call.set("x-amz-tagging", &info.tags.iter().map(pair).collect::<Vec<_>>().join("&"))?;
+        }
+        if let Some(retention) = info.protection.retention.filter(|one| now_ms < one.until_ms) {
+            call.set(MODE.as_str(), mode_name(retention.mode))?;
+            call.set(UNTIL.as_str(), &date::precise(retention.until_ms))?;
+        }
+        if info.protection.is_held {
+            call.set(HOLD.as_str(), hold_name(true))?;
+        }
+        // MinIO takes each of these only where it is newer than what it has.
+        for what in ["tagging", "retention", "legalhold"] {
+            call.set(
+                &format!("x-minio-source-replication-{what}-timestamp"),
+                &date::precise(now_ms),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Gives a version that is there the present tags and protection, by a copy onto itself.
+    async fn amend(&self, id: &str, info: &ObjectInfo) -> Result<Response, Trouble> {
+        let mut call = self.of_replica(Method::PUT, id, "")?;
+        let source = format!("{}?versionId={}", self.remote.path(self.key), encoded(id));
+        call.set("x-amz-copy-source", &source)?;
+        call.set("x-amz-tagging-directive", "REPLACE")?;
+        call.set("x-amz-tagging", "")?;
+        if self.bucket.lock.is_some() {
+            call.set(HOLD.as_str(), hold_name(false))?;
+        }
+        self.describe(&mut call, info)?;
+        self.remote.ask(call).await
+    }
+
+    /// The one place where the bytes of a version are read for a target.
+    async fn bytes_to_send(&self, name: VersionName, span: Span) -> Result<Option<Flow>, Trouble> {
+        let (store, select) =
+            (self.remote.server.store(), |_: &ObjectInfo| (span.start < span.end).then_some(span));
+        let found = store.get(&self.bucket.name, self.key, Some(name), select).await;
+        let (_, body) = found.map_err(Trouble::own)?;
+        Ok(body.map(|body| {
+            let pieces = stream::try_unfold(body, async |mut body| {
+                let next = body.next().await.map_err(|error| error.to_string())?;
+                Ok(next.map(|bytes| (bytes, body)))
+            });
+            Flow::new(span.end - span.start, pieces)
+        }))
+    }
+
+    async fn whole(
+        &self,
+        id: &str,
+        name: VersionName,
+        info: &ObjectInfo,
+    ) -> Result<Response, Trouble> {
+        let mut call = self.of_replica(Method::PUT, id, "")?;
+        self.describe(&mut call, info)?;
+        if info.etag.parts == 0 {
+            call.set("content-md5", &BASE64.encode(info.etag.md5))?;
+        }
+        call.flow = self.bytes_to_send(name, Span { start: 0, end: info.size }).await?;
+        self.remote.ask(call).await
+    }
+
+    /// In the parts that it has here, so that its ETag is the same.
+    async fn in_parts(
+        &self,
+        id: &str,
+        name: VersionName,
+        info: &ObjectInfo,
+        parts: &[ObjectPart],
+    ) -> Result<Response, Trouble> {
+        let mut call = self.of_replica(Method::POST, id, "uploads=&")?;
+        self.describe(&mut call, info)?;
+        let begun =
+            xml::parse(&self.remote.ask(call).await?.body, "InitiateMultipartUploadResult").ok();
+        let upload = begun.as_ref().and_then(|begun| begun.child_text("UploadId"));
+        let upload = upload
+            .ok_or_else(|| Trouble::of_target("it does not name the upload that it has begun"))?;
+        let upload = format!("uploadId={}", encoded(upload));
+        let outcome = self.fill_upload(&upload, name, info, parts).await;
+        if outcome.is_err()
+            && let Err(trouble) =
+                self.remote.ask(Call::of_object(Method::DELETE, self.key, upload)).await
+        {
+            tracing::debug!(bucket = self.bucket.name, %trouble, "an upload is left at a target");
+        }
+        outcome
+    }
+
+    async fn fill_upload(
+        &self,
+        upload: &str,
+        name: VersionName,
+        info: &ObjectInfo,
+        parts: &[ObjectPart],
+    ) -> Result<Response, Trouble> {
+        let mut document = Writer::s3("CompleteMultipartUpload");
+        let (mut sums, mut is_comparable) = (Md5::new(), true);
+        for part in parts {
+            let mut call =
+                self.call(Method::PUT, format!("partNumber={}&{upload}", part.number))?;
+            call.flow = self.bytes_to_send(name, part.span).await?;
+            let answer = self.remote.ask(call).await?;
+            let etag = unquoted(header(&answer, "etag").unwrap_or_default());
+            sums.update(u128::from_str_radix(etag, 16).unwrap_or_default().to_be_bytes());
+            is_comparable &= !is_encrypted(&answer);
+            document.element("Part", |xml| {
+                xml.number("PartNumber", part.number.into());
+                xml.text("ETag", etag);
+            });
+        }
+        if is_comparable && sums.finalize()[..] != info.etag.md5 {
+            return Err(Trouble::own(
+                "its parts have arrived with other ETags than they have here",
+            ));
+        }
+        let mut call = self.call(Method::POST, upload.to_owned())?;
+        call.set(MODIFIED, &date::precise(info.modified_ms))?;
+        call.set("x-minio-source-etag", &info.etag.to_string())?;
+        call.set("x-minio-replication-actual-object-size", &info.size.to_string())?;
+        call.body = document.finish().into();
+        self.remote.ask(call).await
+    }
+}

@@ -1,0 +1,263 @@
+//! What arrives at targets, and when.
+
+use basalt_engine::sim::WallSkew;
+
+use super::*;
+use crate::object::testing::WALL_START_MS;
+use crate::object::{DAY_MS, Pass};
+use crate::s3::conformance::{begin, complete, put_part};
+use crate::s3::testing::world::{bytes, etag};
+
+const TAGS: &[u8] =
+    b"<Tagging><TagSet><Tag><Key>c</Key><Value>d e</Value></Tag></TagSet></Tagging>";
+const LOCK: &[u8] = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+
+fn set_clock(world: &World, ahead_ms: i64) {
+    let offset_ms = NOW_MS as i64 - WALL_START_MS + ahead_ms;
+    world.runtime.set_wall(WallSkew { offset_ms, drift_ppm: 0 });
+}
+
+fn metrics(world: &World) -> Value {
+    let answer = world.ask("GET", "/bucket?replication-metrics=2", &[], b"");
+    serde_json::from_slice::<Value>(&answer.body).expect("JSON")["currStats"].take()
+}
+
+fn queued(world: &World) -> Value {
+    metrics(world)["queued"]["curr"]["count"].take()
+}
+
+#[test]
+fn every_way_to_write_arrives_as_it_is_here() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    replicate(here, 1, MARKERS);
+    let described =
+        [("x-amz-meta-a", "b  c"), ("content-type", "a/b"), ("x-amz-tagging", "e=f%20g")];
+    put(here, "a%20b%2B%C3%A9", &described, b"data");
+    put(here, "empty", &[], b"");
+    put(here, "long", &[], &bytes(300_000));
+    put(here, "copy", &[("x-amz-copy-source", "bucket/long")], b"");
+    let (id, parts) = (begin(here, "parts", &described), [bytes(70_000), bytes(9)]);
+    put_part(here, "parts", &id, 2, &parts[0]);
+    put_part(here, "parts", &id, 5, &parts[1]);
+    assert_eq!(
+        complete(here, "parts", &id, &[(2, &etag(&parts[0])), (5, &etag(&parts[1]))]).status,
+        200
+    );
+    assert_eq!(here.ask("DELETE", "/bucket/empty", &[], b"").status, 204);
+    assert_eq!(status(here, "parts"), "PENDING");
+    start_sender(here);
+    sites.pass(4);
+    assert_eq!(versions(there), versions(here));
+    for key in ["a%20b%2B%C3%A9", "long", "copy", "parts"] {
+        let [own, replica] =
+            [here, there].map(|world| world.ask("GET", &format!("/bucket/{key}"), &[], b""));
+        assert!(own.body == replica.body, "{key}");
+        assert_eq!((own.header(STATUS), replica.header(STATUS)), ("COMPLETED", "REPLICA"));
+        for name in ["x-amz-meta-a", "content-type", "x-amz-tagging-count"] {
+            assert_eq!(own.header(name), replica.header(name), "{key}");
+        }
+    }
+    assert_eq!(there.ask("GET", "/bucket/parts?tagging", &[], b"").element("Value"), "f g");
+    assert_eq!((metrics(here)["replicationCount"].take(), queued(here)), (json!(5), json!(0)));
+    put(there, "own", &[("x-amz-copy-source", "bucket/long")], b"");
+    assert_eq!(status(there, "own"), "", "the copy of a replica is none");
+}
+
+#[test]
+fn versions_wait_for_a_target_that_is_down_and_arrive_in_order() {
+    let sites = Sites::new(3);
+    let here = &sites.worlds[0];
+    assert_eq!(set_rules(here, &[1, 2].map(|site| rule(here, site, MARKERS)).concat()).status, 200);
+    sites.down.set(Some(1));
+    let first = put(here, "key", &[], b"first");
+    // A writer whose clock is behind.
+    set_clock(here, -5000);
+    here.ask("DELETE", "/bucket/key", &[], b"");
+    put(here, "key", &[], b"last");
+    start_sender(here);
+    sites.pass(120);
+    assert_eq!(versions(&sites.worlds[2]), versions(here), "one target does not wait for another");
+    assert_eq!(sites.count("PUT http://2.test"), 2, "nor is it sent anything twice");
+    assert_eq!(status(here, &format!("key?versionId={first}")), "FAILED");
+    assert_eq!(status(here, "key"), "PENDING");
+    assert!((3..12).contains(&sites.count("HEAD http://1.test")), "{:?}", sites.heard);
+    let listed = ask(here, ROOT, "GET", "list-remote-targets?bucket=bucket").document;
+    let is_down = |target: &&Value| target["isOnline"] == false;
+    let down: Vec<_> = listed
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(is_down)
+        .map(|one| &one["endpoint"])
+        .collect();
+    assert_eq!(down, ["1.test"]);
+
+    sites.down.set(None);
+    sites.pass(130);
+    assert_eq!(versions(&sites.worlds[1]), versions(here));
+    assert_eq!((status(here, "key").as_str(), queued(here)), ("COMPLETED", json!(0)));
+}
+
+#[test]
+fn a_backlog_of_several_pages_arrives_whole() {
+    let sites = Sites::new(2);
+    let here = &sites.worlds[0];
+    replicate(here, 1, "");
+    for number in 0..300 {
+        put(here, &number.to_string(), &[], b"");
+    }
+    sites.pass(1);
+    assert_eq!(queued(here), 300);
+    here.lose(0);
+    start_sender(here);
+    sites.pass(10);
+    assert_eq!(versions(&sites.worlds[1]), versions(here));
+}
+
+#[test]
+fn deletions_are_sent_only_where_the_rule_says_so() {
+    let sites = Sites::new(3);
+    let here = &sites.worlds[0];
+    let rules = rule(here, 1, "") + &rule(here, 2, &[MARKERS, REMOVALS].concat());
+    assert_eq!(set_rules(here, &rules).status, 200);
+    start_sender(here);
+    let ids = [put(here, "key", &[], b"first"), put(here, "key", &[], b"last")];
+    sites.pass(3);
+    let before = versions(here);
+    sites.down.set(Some(2));
+    here.ask("DELETE", "/bucket/key", &[], b"");
+    assert_eq!(
+        here.ask("DELETE", &format!("/bucket/key?versionId={}", ids[0]), &[], b"").status,
+        204
+    );
+    sites.pass(3);
+    sites.down.set(None);
+    sites.pass(20);
+    assert_eq!(versions(&sites.worlds[1]), before);
+    assert_eq!(versions(&sites.worlds[2]), versions(here));
+    assert_eq!(queued(here), 0);
+}
+
+#[test]
+fn what_was_there_before_is_sent_where_the_rule_says_so_and_its_filter_holds() {
+    let sites = Sites::new(3);
+    let here = &sites.worlds[0];
+    let tagged = [("x-amz-tagging", "a=b")];
+    let ids = [put(here, "in/key", &tagged, b"first"), put(here, "in/key", &tagged, b"last")];
+    put(here, "in/untagged", &[], b"data");
+    put(here, "out", &tagged, b"data");
+    let filter =
+        "<Filter><And><Prefix>in/</Prefix><Tag><Key>a</Key><Value>b</Value></Tag></And></Filter>";
+    let rules = rule(here, 1, "") + &rule(here, 2, &[filter, EXISTING].concat());
+    start_sender(here);
+    for _ in 0..2 {
+        assert_eq!(set_rules(here, &rules).status, 200);
+        sites.pass(5);
+    }
+    let listed = |site: usize| sites.worlds[site].ask("GET", "/bucket?versions", &[], b"");
+    assert!(listed(1).elements("VersionId").is_empty());
+    assert_eq!(listed(2).elements("VersionId"), [&ids[1], &ids[0]]);
+    assert_eq!(sites.count("PUT"), 2);
+    assert_eq!((status(here, "in/key"), status(here, "out")), ("COMPLETED".into(), String::new()));
+}
+
+#[test]
+fn tags_and_protection_follow_both_ways_and_nothing_goes_round() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    let changes = "<SourceSelectionCriteria><ReplicaModifications><Status>Enabled</Status>\
+        </ReplicaModifications></SourceSelectionCriteria>";
+    for world in [here, there] {
+        assert_eq!(world.ask("PUT", "/bucket?object-lock", &[], LOCK).status, 200);
+    }
+    for (world, site) in [(here, 1), (there, 0)] {
+        replicate(world, site, &[MARKERS, REMOVALS, EXISTING, changes].concat());
+        start_sender(world);
+    }
+    let id = put(here, "key", &[("x-amz-object-lock-legal-hold", "ON")], b"data");
+    sites.pass(10);
+    assert_eq!(there.ask("GET", "/bucket/key?legal-hold", &[], b"").element("Status"), "ON");
+    assert_eq!(there.ask("PUT", "/bucket/key?tagging", &[], TAGS).status, 200);
+    sites.pass(10);
+    assert_eq!(here.ask("GET", "/bucket/key?tagging", &[], b"").element("Value"), "d e");
+    here.ask("PUT", "/bucket/key?legal-hold", &[], b"<LegalHold><Status>OFF</Status></LegalHold>");
+    there.ask("DELETE", "/bucket/key", &[], b"");
+    sites.pass(10);
+    assert_eq!(versions(there), versions(here));
+    let version = format!("key?versionId={id}");
+    assert_eq!([here, there].map(|world| status(world, &version)), ["COMPLETED", "REPLICA"]);
+    assert_eq!(there.ask("DELETE", &format!("/bucket/{version}"), &[], b"").status, 204);
+    sites.pass(10);
+    assert!(!versions(here).contains(&id));
+    sites.heard.take();
+    sites.pass(70);
+    assert_eq!((sites.count(""), queued(here), queued(there)), (0, json!(0), json!(0)));
+}
+
+#[test]
+fn a_change_that_comes_while_a_version_is_sent_is_still_owed() {
+    let sites = Sites::new(2);
+    let here = &sites.worlds[0];
+    replicate(here, 1, "");
+    put(here, "key", &[], b"data");
+    let store = here.store.clone();
+    let left = here.simulation.block_on(&here.runtime, async move {
+        let (bucket, key) = (store.bucket("bucket").await?, "key".into());
+        let debt = store.debts(&bucket, &key).await?.remove(0);
+        store.set_tags("bucket", &key, None, &vec![("a".to_owned(), "b".to_owned())]).await?;
+        store.note_debt((&bucket, &key), &debt, (&debt.owed, &Default::default()), false).await?;
+        store.debts(&bucket, &key).await
+    });
+    assert_eq!(left.map(|debts| debts.len()), Ok(1));
+}
+
+#[test]
+fn lifecycle_rules_leave_what_is_owed() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    let rules = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><NoncurrentVersionExpiration>\
+        <NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration></Rule></LifecycleConfiguration>";
+    assert_eq!(here.ask("PUT", "/bucket?lifecycle", &[], rules).status, 200);
+    let expire = || {
+        let store = here.store.clone();
+        set_clock(here, 3 * DAY_MS as i64);
+        here.simulation.block_on(&here.runtime, async move {
+            let mut pass =
+                Pass::begin(&store, "bucket").await.expect("all is well").expect("it has rules");
+            while !pass.step(&async |_, _| {}).await.expect("all is well").is_last {}
+        });
+        set_clock(here, 0);
+        here.ask("GET", "/bucket?versions", &[], b"").elements("VersionId").len()
+    };
+    put(here, "key", &[], b"before the rule");
+    replicate(here, 1, &[EXISTING, REMOVALS].concat());
+    put(here, "key", &[], b"owed");
+    put(here, "key", &[], b"current");
+    assert_eq!(expire(), 3);
+    sites.down.set(Some(1));
+    start_sender(here);
+    sites.pass(3);
+    assert_eq!(expire(), 3);
+    sites.down.set(None);
+    sites.pass(20);
+    assert_eq!(expire(), 1);
+    sites.pass(3);
+    assert_eq!(there.ask("GET", "/bucket?versions", &[], b"").elements("VersionId").len(), 3);
+}
+
+#[test]
+fn what_is_owed_waits_under_a_disabled_rule_and_ends_with_it() {
+    let sites = Sites::new(2);
+    let here = &sites.worlds[0];
+    let rules = rule(here, 1, "");
+    assert_eq!(set_rules(here, &rules).status, 200);
+    put(here, "key", &[], b"data");
+    assert_eq!(set_rules(here, &rules.replace("Enabled", "Disabled")).status, 200);
+    start_sender(here);
+    sites.pass(3);
+    assert_eq!(status(here, "key"), "PENDING");
+    assert_eq!(here.ask("DELETE", "/bucket?replication", &[], b"").status, 204);
+    sites.pass(10);
+    assert_eq!((status(here, "key").as_str(), sites.count("HEAD")), ("", 0));
+}

@@ -1,0 +1,156 @@
+//! `mc replicate` between four nodes and a single one: there and back, by a user with the rights that the manual names,
+//! and across the death of the target and of the node that sends.
+
+use std::fs;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use super::{Mc, SECRET};
+use crate::clients::job::Job;
+use crate::clients::report::Checks;
+use crate::clients::tree;
+use crate::fleet::Fleet;
+use crate::server::{Launch, Layout, Server};
+
+const LIMIT: Duration = Duration::from_secs(120);
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// On the last of the four nodes, which does not send; and on the single one.
+const HERE: &str = "here/source";
+const THERE: &str = "there/replica";
+const ACTIONS: [&str; 11] = [
+    "s3:AbortMultipartUpload",
+    "s3:DeleteObject",
+    "s3:GetBucketLocation",
+    "s3:GetBucketObjectLockConfiguration",
+    "s3:GetBucketVersioning",
+    "s3:GetObject",
+    "s3:ListBucket",
+    "s3:PutObject",
+    "s3:PutObjectLegalHold",
+    "s3:PutObjectRetention",
+    "s3:Replicate*",
+];
+
+/// All nodes run afterwards.
+pub(crate) fn run(job: &Job<'_>, fleet: &mut Fleet, checks: &mut Checks) -> Result<()> {
+    let mc = Mc { job, bucket: HERE.to_owned() };
+    let launch = Launch::new(&fleet.launches[0].program, &job.path("target"), Layout::FOUR)?;
+    let mut target = launch.start()?;
+    target.await_ready(LIMIT)?;
+    checks.check("replicate add", add(&mc, &fleet.launches[3], &launch));
+    checks.check("replicate there and back", write(&mc));
+    checks.check("replicate after deaths", outlast(&mc, fleet, (&launch, &mut target)));
+    checks.check("replicate status, update, export, import and rm", manage(&mc));
+    Ok(())
+}
+
+fn wait_for(what: &str, is_so: impl Fn() -> Result<bool>) -> Result<()> {
+    let began = Instant::now();
+    while !is_so()? {
+        ensure!(began.elapsed() < LIMIT, "waited in vain until {what}");
+        thread::sleep(LOOK_INTERVAL);
+    }
+    Ok(())
+}
+
+fn wait_for_same(mc: &Mc<'_>, count: usize) -> Result<String> {
+    let versions = |bucket| -> Result<Vec<[Value; 5]>> {
+        let facts = ["key", "versionId", "lastModified", "etag", "isDeleteMarker"];
+        let told = mc.told(&["ls", "--versions", bucket])?;
+        Ok(told.iter().map(|version| facts.map(|fact| version[fact].clone())).collect())
+    };
+    wait_for(&format!("both have the same {count} versions"), || {
+        let here = versions(HERE)?;
+        Ok(here.len() == count && here == versions(THERE)?)
+    })?;
+    Ok(format!("{count} versions"))
+}
+
+fn add(mc: &Mc<'_>, here: &Launch, there: &Launch) -> Result<String> {
+    let keys = &here.credentials;
+    for (alias, launch) in [("here", here), ("there", there)] {
+        mc.run(&["alias", "set", alias, &launch.endpoint(), &keys.access, &keys.secret])?;
+    }
+    mc.line(&format!("mb --with-lock {HERE} {THERE}"))?;
+    let statement =
+        json!({"Effect": "Allow", "Action": ACTIONS, "Resource": "arn:aws:s3:::replica*"});
+    let policy = json!({"Version": "2012-10-17", "Statement": [statement]});
+    fs::write(mc.job.path("replicator.json"), policy.to_string())?;
+    mc.line("admin policy create there replicator replicator.json")?;
+    mc.line(&format!("admin user add there replicator {SECRET}"))?;
+    mc.line("admin policy attach there replicator --user replicator")?;
+    mc.job.up_and_down(5000)?;
+    mc.line(&format!("cp up {HERE}/before"))?;
+    let own = format!("http://{}:{}@{}/source", keys.access, keys.secret, here.address);
+    let refusal = mc.refusal(&["replicate", "add", HERE, "--remote-bucket", &own])?;
+    ensure!(refusal.contains("its own target"), "{refusal}");
+    let remote = format!("http://replicator:{SECRET}@{}/replica", there.address);
+    mc.line(&format!("replicate add {HERE} --id out --priority 1 --remote-bucket {remote}"))?;
+    mc.line(&format!("replicate add {THERE} --priority 1 --remote-bucket {own}"))?;
+    mc.says(&format!("replicate ls {HERE}"), &format!("{}/replica", there.address))?;
+    wait_for_same(mc, 1)
+}
+
+fn write(mc: &Mc<'_>) -> Result<String> {
+    mc.line(&format!("cp up {THERE}/back"))?;
+    let [up, down] = mc.job.up_and_down(17 << 20)?;
+    mc.line(&format!("cp --tags a=b up {HERE}/parts"))?;
+    mc.line(&format!("rm {HERE}/before"))?;
+    wait_for_same(mc, 4)?;
+    mc.line(&format!("cp {THERE}/parts down"))?;
+    tree::ensure_same_file(&up, &down)?;
+    mc.says(&format!("stat {THERE}/parts"), "REPLICA")?;
+    mc.line(&format!("tag set {HERE}/parts c=changed"))?;
+    wait_for("the tags have come", || {
+        Ok(mc.line(&format!("tag list {THERE}/parts"))?.contains("changed"))
+    })?;
+    mc.line(&format!("rm --versions --force {HERE}/before"))?;
+    wait_for_same(mc, 2)
+}
+
+fn outlast(
+    mc: &Mc<'_>,
+    fleet: &mut Fleet,
+    (launch, target): (&Launch, &mut Server),
+) -> Result<String> {
+    const WAITS: &str = "replication waits";
+    target.kill()?;
+    mc.job.up_and_down(100_000)?;
+    mc.line(&format!("cp up {HERE}/owed"))?;
+    wait_for("a try has failed", || Ok(mc.line(&format!("stat {HERE}/owed"))?.contains("FAILED")))?;
+    wait_for("the log tells of it", || Ok(fleet.server(0).count_lines(WAITS) == 1))?;
+    fleet.kill([0])?;
+    *target = launch.start()?;
+    target.await_ready(LIMIT)?;
+    let arrived = wait_for_same(mc, 3);
+    fleet.start([0])?;
+    fleet.await_ready(LIMIT)?;
+    fleet.await_whole(LIMIT)?;
+    arrived
+}
+
+fn manage(mc: &Mc<'_>) -> Result<String> {
+    let status = mc.told(&["replicate", "status", HERE])?;
+    let status = status.first().context("nothing is told")?;
+    ensure!(
+        status["replicationstats"]["currStats"]["replicationCount"].as_u64() >= Some(2),
+        "{status}"
+    );
+    let export = format!("replicate export {HERE}");
+    let before = mc.line(&export)?;
+    mc.line(&format!("replicate update {HERE} --id out --state disable"))?;
+    ensure!(mc.line(&export)? != before, "the rule is as it was");
+    fs::write(mc.job.path("rules.json"), &before)?;
+    let mut import = mc.job.command();
+    import.args(["--config-dir", "config", "replicate", "import", HERE]);
+    let imported = import.stdin(fs::File::open(mc.job.path("rules.json"))?).output()?;
+    ensure!(mc.line(&export)? == before, "{imported:?}");
+    for bucket in [HERE, THERE] {
+        mc.line(&format!("replicate rm --all --force {bucket}"))?;
+    }
+    mc.refusal(&["replicate", "status", HERE])?;
+    Ok(String::new())
+}
