@@ -106,6 +106,7 @@ pub use hosts::Domains;
 pub use location::PublicUrl;
 pub use monitoring::{Health, HealthAnswer, MetricsPage};
 pub use origins::Origins;
+pub use replication::Replicated;
 pub use spool::Spool;
 pub use tally::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Rejection};
 pub(crate) use target::{decode, encoded};
@@ -202,6 +203,7 @@ struct Inner<M: Mailbox, R: Runtime> {
     events: events::Events<R>,
     /// Scheme and host of all their targets, by name.
     endpoints: RefCell<BTreeMap<String, String>>,
+    replicated: Cell<Replicated>,
     frost: frost::Frost,
     census: admin::census::Census,
     unpacking: tarball::Unpacking,
@@ -263,6 +265,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             reports: Rc::new(reports),
             events,
             endpoints: RefCell::default(),
+            replicated: Cell::default(),
             frost: frost::Frost::default(),
             census: admin::census::Census::default(),
             unpacking: tarball::Unpacking::default(),
@@ -305,6 +308,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             reports: self.inner.reports.sent(),
             events: self.inner.events.targets.sent(),
             endpoints: self.inner.endpoints.borrow().clone(),
+            replicated: self.inner.replicated.get(),
             windows: self.store().windows(),
             ..self.inner.tally.counts()
         }

@@ -85,7 +85,9 @@ impl Pages {
                 let nodes: Vec<NodeIndex> = self.places.all_nodes().collect();
                 overview.look(|sets| teller.drives(&nodes, sets, &mut text));
                 self.node(&teller, true, &mut text).await;
-                idle::replication_of_cluster(teller.server, &mut text);
+                if let Some(counts) = self.gathering.sum().await {
+                    idle::replication_of_cluster(teller.server, counts.replicated, &mut text);
+                }
                 if let Some(since) = self.master_key {
                     idle::master_key(teller.server, self.now().since(since), &mut text);
                 }

@@ -74,7 +74,9 @@ pub(super) fn owe_change(fields: &mut Fields, mut tab: Tab, rules: Option<&Rules
         // Who has the version is told even of tags by which it would not have got it.
         tab.owed.extend(tab.arrived.intersection(&rules.owed(news, key, None)));
     }
-    tab.write(fields);
+    if tab != Tab::default() {
+        tab.write(fields);
+    }
 }
 
 /// What an upload keeps of the object to be, which may be the replica of an `original`.

@@ -23,6 +23,7 @@ use super::error::{Code, Failure};
 use super::request::Request;
 use crate::admin::refusal::{Reason, Refusal};
 use crate::object::{Error, Versioning};
+pub use figures::Replicated;
 pub(super) use targets::refuse_own_source;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {

@@ -61,6 +61,7 @@ pub struct Counts {
     pub frames: u64,
     pub core_messages: u64,
     pub windows: crate::object::WindowCounts,
+    pub replicated: super::Replicated,
     /// Memory that the indexes of drives take, and what they may take.
     pub index_bytes: u64,
     pub index_bytes_max: u64,
@@ -114,6 +115,7 @@ impl Counts {
         self.frames += other.frames;
         self.core_messages += other.core_messages;
         self.windows += other.windows;
+        self.replicated.add(other.replicated);
         self.index_bytes += other.index_bytes;
         self.index_bytes_max += other.index_bytes_max;
         for (sums, others) in [

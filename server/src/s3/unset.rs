@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn what_is_not_set_can_be_removed_and_not_set() {
         let world = world();
-        for name in ["replication", "website"] {
+        for name in ["website"] {
             let target = format!("/bucket?{name}");
             assert_eq!(world.ask("DELETE", &target, &[], b"").status, 204, "{name}");
             let absent = world.ask("DELETE", &format!("/absent?{name}"), &[], b"");

@@ -56,7 +56,7 @@ const fn retired(key: &'static str) -> Setting {
     Setting { effect: Effect::Retired, ..idle(key, "", "MinIO has given it up") }
 }
 
-const NO_REPLICATION: &str = "buckets are not replicated";
+const NO_REPLICATION: &str = "one core replicates, 16 keys at a time";
 const NO_TIERS: &str = "there are no tiers";
 const NO_EVENTS: &str = "the scrub makes no events";
 const NO_JOBS: &str = "there are no batch jobs";

@@ -1,10 +1,10 @@
-//! Amounts of work that this server never does, and that MinIO's dashboards ask for: nothing is replicated, and no
-//! service is asked for the master key. Zero is what they are. What would describe a target or a link to it is left out:
-//! there is none, and zero would say that it is down.
+//! What MinIO's dashboards ask for of replication and of the master key. Versions that were sent and tries that failed
+//! are counted; the rest is zero. What would describe a target or a link to it is left out: zero would say that it is down.
 
 use std::time::Duration;
 
 use super::Text;
+use crate::s3::Replicated;
 
 const OF_NODE: [&str; 13] = [
     "average_active_workers",
@@ -21,37 +21,34 @@ const OF_NODE: [&str; 13] = [
     "max_transfer_rate",
     "recent_backlog_count",
 ];
-const AMOUNTS: [(&str, &str); 5] = [
-    ("received", "counter"),
-    ("sent", "counter"),
-    ("total_failed", "counter"),
-    ("last_hour_failed", "gauge"),
-    ("last_minute_failed", "gauge"),
-];
+const AMOUNTS: [(&str, &str); 3] =
+    [("received", "counter"), ("last_hour_failed", "gauge"), ("last_minute_failed", "gauge")];
 const PROXIED: [&str; 5] = ["get", "head", "get_tagging", "put_tagging", "delete_tagging"];
-const NOT_REPLICATED: &str = "0: this server does not replicate.";
+const NOT_COUNTED: &str = "0: it is not counted here.";
 
 pub(super) fn replication_of_node(server: &str, text: &mut Text) {
     for figure in OF_NODE {
-        text.single(
-            &format!("minio_node_replication_{figure}"),
-            NOT_REPLICATED,
-            "gauge",
-            server,
-            0,
-        );
+        text.single(&format!("minio_node_replication_{figure}"), NOT_COUNTED, "gauge", server, 0);
     }
 }
 
-pub(super) fn replication_of_cluster(server: &str, text: &mut Text) {
+pub(super) fn replication_of_cluster(server: &str, replicated: Replicated, text: &mut Text) {
+    for (figure, help, amount) in [
+        ("sent", "Of versions that this node has sent to targets.", replicated.sent),
+        ("total_failed", "Of this node's tries that have failed.", replicated.failed),
+    ] {
+        for (unit, value) in [("bytes", amount.bytes), ("count", amount.count)] {
+            text.single(
+                &format!("minio_cluster_replication_{figure}_{unit}"),
+                help,
+                "counter",
+                server,
+                value,
+            );
+        }
+    }
     let mut tell = |figure: String, kind| {
-        text.single(
-            &format!("minio_cluster_replication_{figure}"),
-            NOT_REPLICATED,
-            kind,
-            server,
-            0,
-        );
+        text.single(&format!("minio_cluster_replication_{figure}"), NOT_COUNTED, kind, server, 0);
     };
     for (amount, kind) in AMOUNTS {
         tell(format!("{amount}_bytes"), kind);

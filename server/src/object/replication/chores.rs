@@ -159,9 +159,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let listing = self.list_versions(list).await?;
         let lacking = lacking(bucket, rules, listing.entries);
         let keys: Vec<_> = lacking.chunk_by(|one, next| one.0 == next.0).collect();
+        let named = rules.targets();
         let owe = async |versions: &[(Bytes, VersionName, Targets)]| {
             for (key, name, owed) in versions {
-                self.change_tab(bucket, key, *name, |tab, _| tab.owed.extend(owed)).await?;
+                self.change_tab(bucket, key, *name, |tab, _| {
+                    tab.arrived.retain(|target| named.contains(target));
+                    tab.owed.extend(owed);
+                })
+                .await?;
             }
             Ok::<(), Error>(())
         };

@@ -38,6 +38,8 @@ pub struct Debt {
     pub alias: String,
     pub is_marker: bool,
     pub is_replica: bool,
+    /// Its legal hold was lifted here.
+    pub is_released: bool,
     pub size: u64,
     pub modified_ms: u64,
     pub owed: Targets,
@@ -54,6 +56,7 @@ impl Debt {
             alias: own_id(record.version()).as_str().to_owned(),
             is_marker: record.kind() == Kind::Marker,
             is_replica: tab.is_replica,
+            is_released: tab.is_released,
             size: record.size(),
             modified_ms: record.modified_ms(),
             owed: tab.owed,

@@ -55,12 +55,11 @@ pub struct Amendment {
 
 impl Amendment {
     fn protection(&self, from: Protection) -> Protection {
-        // MinIO tells of whole seconds.
-        let is_other = |to: &Retention| {
-            let seconds = |one: Retention| (one.mode, one.until_ms / 1000);
-            from.retention.map(seconds) != Some(seconds(*to))
+        // A longer one may be this store's own, and is no reason to refuse what else is said.
+        let is_news = |to: &Retention| {
+            from.retention.is_none_or(|from| from.mode != to.mode || from.until_ms < to.until_ms)
         };
-        let retention = self.retention.filter(is_other).or(from.retention);
+        let retention = self.retention.filter(is_news).or(from.retention);
         Protection { retention, is_held: self.is_held.unwrap_or(from.is_held) }
     }
 }

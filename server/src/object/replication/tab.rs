@@ -11,12 +11,15 @@ use crate::replication::{TargetId, Targets};
 
 const REPLICA: &str = "REPLICA";
 const FAILED: &str = "FAILED";
+const RELEASED: &str = "released";
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(in crate::object) struct Tab {
     pub is_replica: bool,
     /// The last try to send it did.
     pub has_failed: bool,
+    /// Its legal hold was lifted here. Unless so, a target keeps one that it has.
+    pub is_released: bool,
     /// Who lacks the version, or its present tags or protection.
     pub owed: Targets,
     pub arrived: Targets,
@@ -35,6 +38,7 @@ impl Tab {
         Self {
             is_replica: status == REPLICA,
             has_failed: status == FAILED,
+            is_released: words.split(' ').any(|word| word == RELEASED),
             owed: after('-').filter_map(TargetId::parse).collect(),
             arrived: after('+').filter_map(TargetId::parse).collect(),
             id_to_be: after('=').find_map(|id| GivenId::new(id.as_bytes())),
@@ -55,7 +59,8 @@ impl Tab {
         let owed = self.owed.iter().map(|target| format!("-{target}"));
         let arrived = self.arrived.iter().map(|target| format!("+{target}"));
         let id = self.id_to_be.map(|id| format!("={}", id.as_str()));
-        let words = owed.chain(arrived).chain(id).collect::<Vec<_>>().join(" ");
+        let released = (self.is_released && !self.owed.is_empty()).then(|| RELEASED.to_owned());
+        let words = owed.chain(arrived).chain(released).chain(id).collect::<Vec<_>>().join(" ");
         with_tab(metadata, self.status().map(|status| (status, words.as_str())))
     }
 

@@ -117,7 +117,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 home.require_upgraded(home.place.set, "the protection of a version")?;
                 let from = fields.annex.protection;
                 fields.annex.protection = change(from);
-                owe_change(fields, Tab::of(fields.metadata.clone()), rules.as_deref(), key);
+                let mut tab = Tab::of(fields.metadata.clone());
+                tab.is_released |= from.is_held && !fields.annex.protection.is_held;
+                owe_change(fields, tab, rules.as_deref(), key);
                 check_change(from, fields.annex.protection, may_govern, self.runtime().wall().0)
             };
             home.describe_anew(&object, true, Some(name), change).await?;

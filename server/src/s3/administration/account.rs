@@ -67,7 +67,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                     "versioning": bucket.versioning == Versioning::Enabled,
                     "versioningSuspended": bucket.versioning == Versioning::Suspended,
                     "locking": bucket.lock.is_some(),
-                    "replication": false,
+                    "replication": bucket.replication.is_some(),
                     "tags": null,
                     "quota": bucket.quota_bytes.map(|_| {
                         let told = quota::document(bucket.quota_bytes);

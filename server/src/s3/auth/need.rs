@@ -175,6 +175,10 @@ impl Needs {
             O::DeleteUnset(unset) => bucket(removing(unset)),
         };
         let mut needs = needs?;
+        if replicating.is_some() && has_tags(request) {
+            let tags = Need::of_object(Action::ReplicateTags, request.bucket(), request.key());
+            needs.push(Need { whole: Some(Action::ReplicateObject), ..tags });
+        }
         needs.extend(replicating);
         Ok(Self::Known(needs))
     }

@@ -159,7 +159,7 @@ pub(super) fn parse_retention(document: &[u8]) -> Result<Asked, Failure> {
     Ok(Asked { retention: Some(Retention { mode: parse_mode(mode)?, until_ms }), is_held: None })
 }
 
-pub(super) fn retention_document(retention: Retention) -> String {
+pub(in crate::s3) fn retention_document(retention: Retention) -> String {
     let mut xml = Writer::s3("Retention");
     xml.text("Mode", mode_name(retention.mode));
     xml.text("RetainUntilDate", &date::precise(retention.until_ms));
@@ -176,7 +176,7 @@ pub(super) fn parse_hold(document: &[u8]) -> Result<Asked, Failure> {
     Ok(Asked { retention: None, is_held: Some(is_held) })
 }
 
-pub(super) fn hold_document(is_held: bool) -> String {
+pub(in crate::s3) fn hold_document(is_held: bool) -> String {
     let mut xml = Writer::s3("LegalHold");
     xml.text("Status", hold_name(is_held));
     xml.finish()

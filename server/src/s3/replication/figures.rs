@@ -18,16 +18,30 @@ const COUNTED_MAX: usize = 100_000;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 
-#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
-pub(super) struct Amount {
-    count: u64,
-    bytes: u64,
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Amount {
+    pub count: u64,
+    pub bytes: u64,
 }
 
 impl Amount {
     pub(super) fn add(&mut self, count: u64, bytes: u64) {
         self.count += count;
         self.bytes += bytes;
+    }
+}
+
+/// Versions that have arrived at a target, and tries that have failed.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Replicated {
+    pub sent: Amount,
+    pub failed: Amount,
+}
+
+impl Replicated {
+    pub fn add(&mut self, Self { sent, failed }: Self) {
+        self.sent.add(sent.count, sent.bytes);
+        self.failed.add(failed.count, failed.bytes);
     }
 }
 
@@ -59,8 +73,7 @@ pub(super) struct Figures {
 /// What a sender has not written down yet.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Unwritten {
-    pub(super) sent: Amount,
-    pub(super) failed: Amount,
+    pub(super) replicated: Replicated,
     pub(super) is_down: bool,
 }
 
@@ -69,7 +82,8 @@ impl Figures {
         self.down_before_ms + self.down_since_ms.map_or(0, |since| now_ms.saturating_sub(since))
     }
 
-    fn add(&mut self, Unwritten { sent, failed, is_down }: Unwritten, now_ms: u64) {
+    fn add(&mut self, Unwritten { replicated, is_down }: Unwritten, now_ms: u64) {
+        let Replicated { sent, failed } = replicated;
         self.sent.add(sent.count, sent.bytes);
         self.failed_in_minute = self.failed_in_minute.within(MINUTE_MS, now_ms);
         self.failed_in_hour = self.failed_in_hour.within(HOUR_MS, now_ms);

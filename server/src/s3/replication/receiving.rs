@@ -121,7 +121,9 @@ pub(in crate::s3) fn original_id(request: &Request) -> Result<Option<GivenId>, F
 
 fn amendment(request: &Request) -> Result<Amendment, Failure> {
     let Asked { retention, is_held } = Asked::of(&request.headers)?;
-    let has_tags = request.headers.contains_key("x-amz-tagging");
+    let keeps_tags =
+        request.operation == Operation::CopyObject && !tagging::are_replaced(&request.headers)?;
+    let has_tags = !keeps_tags && request.headers.contains_key("x-amz-tagging");
     let tags = has_tags.then(|| tagging::of_headers(&request.headers)).transpose()?;
     Ok(Amendment { tags, retention, is_held })
 }

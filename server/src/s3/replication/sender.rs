@@ -17,7 +17,7 @@ use futures_channel::mpsc;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 
-use super::figures::Unwritten;
+use super::figures::{Replicated, Unwritten};
 use super::remote::{Remote, Trouble};
 use super::sending::{Sending, Sent};
 use crate::identity::RemoteTarget;
@@ -33,7 +33,7 @@ const REST: Duration = Duration::from_millis(100);
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// Of a key; each target has its own.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-const PAUSES_MAX: usize = 50_000;
+const PAUSES_MAX: usize = 20_000;
 /// For so long a target is gone by as it was read.
 const TARGET_LASTS: Duration = Duration::from_secs(2);
 /// The log tells of one kind of refusal by one target so often.
@@ -175,14 +175,19 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
             }
             Subject::Removal(chore) => self.send_removal(source, chore).await,
             Subject::CatchingUp => {
-                let page = async { store.catch_up_with_rules(bucket).await.map(|_| true) };
-                self.alone(bucket, &Bytes::new(), page).await
+                self.alone(bucket, &Bytes::new(), store.catch_up_with_rules(bucket)).await
             }
         };
-        if let Err(error) = &outcome {
-            tracing::debug!(bucket = bucket.name, ?owing, %error, "what is owed is left for later");
-        }
         let (mut pauses, now) = (self.pauses.borrow_mut(), self.now());
+        match &outcome {
+            Err(error) if owing.subject == Subject::CatchingUp && !pauses.contains_key(&owing) => {
+                tracing::warn!(bucket = bucket.name, %error, "existing versions are not replicated yet, and lifecycle rules wait for that; it is tried again");
+            }
+            Err(error) => {
+                tracing::debug!(bucket = bucket.name, ?owing, %error, "what is owed is left for later")
+            }
+            Ok(_) => {}
+        }
         match outcome {
             Ok(None) => {}
             Ok(Some(true)) => {
@@ -397,19 +402,21 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
         task: Task<'_>,
         sent: &std::result::Result<Sent, Trouble>,
     ) {
+        let mut more = Replicated::default();
+        match (sent, task) {
+            (Ok(Sent::Arrived(bytes)), Task::Version(debt)) if !debt.is_marker => {
+                more.sent.add(u64::from(!debt.is_replica && !debt.arrived.contains(&id)), *bytes);
+            }
+            (Ok(_), _) => {}
+            (Err(_), Task::Version(debt)) => more.failed.add(1, debt.size),
+            (Err(_), Task::Removal { .. }) => more.failed.add(1, 0),
+        }
         let mut all = self.unwritten.borrow_mut();
         let unwritten = all.entry(bucket.name.clone()).or_default().entry(id).or_default();
         unwritten.is_down = sent.as_ref().is_err_and(|trouble| trouble.is_of_target);
-        match (sent, task) {
-            (Ok(Sent::Arrived(bytes)), Task::Version(debt)) if !debt.is_marker => {
-                unwritten
-                    .sent
-                    .add(u64::from(!debt.is_replica && !debt.arrived.contains(&id)), *bytes);
-            }
-            (Ok(_), _) => {}
-            (Err(_), Task::Version(debt)) => unwritten.failed.add(1, debt.size),
-            (Err(_), Task::Removal { .. }) => unwritten.failed.add(1, 0),
-        }
+        unwritten.replicated.add(more);
+        more.add(self.server.inner.replicated.get());
+        self.server.inner.replicated.set(more);
     }
 
     async fn write_figures(&self) {

@@ -3,6 +3,7 @@
 //! Invariants: whatever is sent may be sent again. A version counts as arrived only under its id, and with the MD5 of
 //! its bytes compared. Of a body no more is in memory than of any that is read.
 
+use basalt_engine::record::Retention;
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
@@ -18,10 +19,12 @@ use crate::object::{Body, Bucket, Debt, Error, ObjectInfo, ObjectPart, Span, Ver
 use crate::outgoing::{Flow, Response};
 use crate::replication::{Rules, TargetId};
 use crate::s3::attributes::{self, unquoted};
-use crate::s3::lock::words::{HOLD, MODE, UNTIL, hold_name, mode_name};
+use crate::s3::lock::words::{
+    HOLD, MODE, UNTIL, hold_document, hold_name, mode_name, retention_document,
+};
 use crate::s3::versioning::VERSION_ID;
 use crate::s3::xml::{self, Writer};
-use crate::s3::{date, encoded};
+use crate::s3::{date, encoded, tagging};
 
 /// What became of a debt to one target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,7 +83,7 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
                 call.set(MODIFIED, &date::precise(debt.modified_ms))?;
                 (self.remote.ask(call).await?, 0)
             }
-            (Some((info, _)), true) => (self.amend(&id, &info).await?, 0),
+            (Some((info, _)), true) => (self.amend(&id, &info, debt.is_released).await?, 0),
             (Some((info, parts)), false) if parts.is_empty() => {
                 (self.whole(&id, debt.name, &info).await?, info.size)
             }
@@ -153,7 +156,7 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
                 |(key, value): &(String, String)| format!("{}={}", encoded(key), encoded(value));
             call.set("x-amz-tagging", &info.tags.iter().map(pair).collect::<Vec<_>>().join("&"))?;
         }
-        if let Some(retention) = info.protection.retention.filter(|one| now_ms < one.until_ms) {
+        if let Some(retention) = self.binding(info) {
             call.set(MODE.as_str(), mode_name(retention.mode))?;
             call.set(UNTIL.as_str(), &date::precise(retention.until_ms))?;
         }
@@ -170,14 +173,66 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         Ok(())
     }
 
-    /// Gives a version that is there the present tags and protection, by a copy onto itself.
-    async fn amend(&self, id: &str, info: &ObjectInfo) -> Result<Response, Trouble> {
+    /// Gives a version that is there the present tags and protection.
+    async fn amend(
+        &self,
+        id: &str,
+        info: &ObjectInfo,
+        is_released: bool,
+    ) -> Result<Response, Trouble> {
+        // A copy would cost it its ETag at MinIO, which writes it anew in one piece.
+        if info.etag.parts > 0 {
+            let unheard = [StatusCode::NOT_IMPLEMENTED, StatusCode::FORBIDDEN].map(Some);
+            match self.amend_by_documents(id, info, is_released).await {
+                Err(trouble) if unheard.contains(&trouble.status) => {}
+                outcome => return outcome,
+            }
+        }
+        self.amend_by_copy(id, info, is_released).await
+    }
+
+    async fn amend_by_documents(
+        &self,
+        id: &str,
+        info: &ObjectInfo,
+        is_released: bool,
+    ) -> Result<Response, Trouble> {
+        let put = async |subresource: &str, document: String| {
+            let mut call =
+                self.call(Method::PUT, format!("{subresource}=&versionId={}", encoded(id)))?;
+            call.set("content-md5", &BASE64.encode(Md5::digest(&document)))?;
+            call.body = document.into();
+            self.remote.ask(call).await
+        };
+        let answer = put("tagging", tagging::document(&info.tags)).await?;
+        if let Some(retention) = self.binding(info) {
+            put("retention", retention_document(retention)).await?;
+        }
+        if info.protection.is_held || is_released {
+            put("legal-hold", hold_document(info.protection.is_held)).await?;
+        }
+        Ok(answer)
+    }
+
+    /// Its retention, unless that is over.
+    fn binding(&self, info: &ObjectInfo) -> Option<Retention> {
+        let now_ms = self.remote.server.inner.runtime.wall().0;
+        info.protection.retention.filter(|retention| now_ms < retention.until_ms)
+    }
+
+    /// Onto itself.
+    async fn amend_by_copy(
+        &self,
+        id: &str,
+        info: &ObjectInfo,
+        is_released: bool,
+    ) -> Result<Response, Trouble> {
         let mut call = self.of_replica(Method::PUT, id, "")?;
         let source = format!("{}?versionId={}", self.remote.path(self.key), encoded(id));
         call.set("x-amz-copy-source", &source)?;
         call.set("x-amz-tagging-directive", "REPLACE")?;
         call.set("x-amz-tagging", "")?;
-        if self.bucket.lock.is_some() {
+        if is_released {
             call.set(HOLD.as_str(), hold_name(false))?;
         }
         self.describe(&mut call, info)?;

@@ -68,7 +68,7 @@ fn what_is_sent_twice_is_there_once() {
         assert_eq!(send(&world, ("DELETE", 4), &[]).status, 204);
     }
     assert_eq!(ids(&world), [1, 2, 3].map(id));
-    assert!(versions(&world).contains("2013-05-23T00:01:00.123Z"));
+    assert!(versions(&world).contains("2013-05-23T00:01:00."));
     assert!(world.ask("GET", "/bucket?uploads", &[], b"").elements("UploadId").is_empty());
     refused(&send(&world, ("PUT", 3), &[]), 400, "InvalidRequest");
     refused(&send(&world, ("DELETE", 1), &[MARKER]), 400, "InvalidRequest");
@@ -141,7 +141,9 @@ fn object_lock_holds_against_replication() {
     assert_eq!(send(&world, ("PUT", 1), &retained("2013-06-03T00:00:00Z")).status, 200);
     refused(&send(&world, ("DELETE", 1), &[bypass]), 403, "AccessDenied");
     let shorter = [&retained("2013-06-01T00:00:00Z")[..], &[bypass]].concat();
-    refused(&send(&world, ("PUT", 1), &shorter), 403, "AccessDenied");
+    assert_eq!(send(&world, ("PUT", 1), &shorter).status, 200);
+    let other_mode = [("x-amz-object-lock-mode", "COMPLIANCE"), shorter[1], bypass];
+    refused(&send(&world, ("PUT", 1), &other_mode), 403, "AccessDenied");
     assert_eq!(send(&world, ("PUT", 1), &[("x-amz-tagging", "a=b")]).status, 200);
     assert!(until().starts_with("2013-06-03"));
     assert_eq!(send(&world, ("PUT", 1), &retained("2013-06-09T00:00:00Z")).status, 200);

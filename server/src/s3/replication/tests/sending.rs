@@ -196,6 +196,29 @@ fn tags_and_protection_follow_both_ways_and_nothing_goes_round() {
 }
 
 #[test]
+fn a_target_keeps_a_legal_hold_of_its_own() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    for world in [here, there] {
+        assert_eq!(world.ask("PUT", "/bucket?object-lock", &[], LOCK).status, 200);
+    }
+    replicate(here, 1, REMOVALS);
+    start_sender(here);
+    let id = begin(here, "key", &[]);
+    put_part(here, "key", &id, 1, b"data");
+    let completed = complete(here, "key", &id, &[(1, &etag(b"data"))]);
+    sites.pass(3);
+    there.ask("PUT", "/bucket/key?legal-hold", &[], b"<LegalHold><Status>ON</Status></LegalHold>");
+    here.ask("PUT", "/bucket/key?tagging", &[], TAGS);
+    sites.pass(3);
+    let version = format!("/bucket/key?versionId={}", completed.header("x-amz-version-id"));
+    assert_eq!(here.ask("DELETE", &version, &[], b"").status, 204);
+    sites.pass(3);
+    assert_eq!(there.ask("GET", "/bucket/key?tagging", &[], b"").element("Value"), "d e");
+    assert_eq!(queued(here), 1, "its removal is owed");
+}
+
+#[test]
 fn a_change_that_comes_while_a_version_is_sent_is_still_owed() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];
