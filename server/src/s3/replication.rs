@@ -73,6 +73,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             self.store().set_replication(&bucket.name, None).await?;
             self.forget_targets(&bucket.name).await;
         }
-        Ok(answer::empty(StatusCode::NO_CONTENT))
+        // MinIO's clients take S3's 204 for a failure.
+        Ok(answer::empty(StatusCode::OK))
     }
 }

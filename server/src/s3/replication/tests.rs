@@ -195,7 +195,7 @@ fn targets_are_for_administrators_and_their_secrets_for_nobody() {
         refused(&here.ask_as(CAROL, method, "/bucket?replication", &[], b""), 403, "AccessDenied");
     }
     ask(here, ROOT, "DELETE", &remove).is(400, "XMinioAdminRemoteRemoveDisallowed");
-    assert_eq!(here.ask("DELETE", "/bucket?replication", &[], b"").status, 204);
+    assert_eq!(here.ask("DELETE", "/bucket?replication", &[], b"").status, 200);
     ask(here, ROOT, "DELETE", &remove).is(404, "XMinioAdminRemoteTargetNotFoundError");
 }
 
@@ -268,7 +268,7 @@ fn a_bucket_with_rules_keeps_its_versions() {
     refused(&here.ask("PUT", "/bucket?versioning", &[], suspended), 409, "InvalidBucketState");
     let forced = here.ask("DELETE", "/bucket", &[("x-minio-force-delete", "true")], b"");
     refused(&forced, 405, "MethodNotAllowed");
-    assert_eq!(here.ask("DELETE", "/bucket?replication", &[], b"").status, 204);
+    assert_eq!(here.ask("DELETE", "/bucket?replication", &[], b"").status, 200);
     assert_eq!(here.ask("PUT", "/bucket?versioning", &[], suspended).status, 200);
     refused(&set_rules(here, &rules), 409, "InvalidBucketState");
 }

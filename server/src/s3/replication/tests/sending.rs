@@ -280,7 +280,7 @@ fn what_is_owed_waits_under_a_disabled_rule_and_ends_with_it() {
     start_sender(here);
     sites.pass(3);
     assert_eq!(status(here, "key"), "PENDING");
-    assert_eq!(here.ask("DELETE", "/bucket?replication", &[], b"").status, 204);
+    assert_eq!(here.ask("DELETE", "/bucket?replication", &[], b"").status, 200);
     sites.pass(10);
     assert_eq!((status(here, "key").as_str(), sites.count("HEAD")), ("", 0));
 }

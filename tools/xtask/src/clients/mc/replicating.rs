@@ -66,7 +66,7 @@ fn wait_for_same(mc: &Mc<'_>, count: usize) -> Result<String> {
         let here = versions(HERE)?;
         Ok(here.len() == count && here == versions(THERE)?)
     })?;
-    Ok(format!("{count} versions"))
+    Ok(String::new())
 }
 
 fn add(mc: &Mc<'_>, here: &Launch, there: &Launch) -> Result<String> {
