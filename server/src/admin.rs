@@ -26,6 +26,7 @@ pub mod sealed;
 pub mod settings;
 mod storage;
 pub mod targets;
+pub mod tiers;
 mod unset;
 mod usage;
 pub mod walk;
@@ -137,6 +138,7 @@ pub enum Asked<'a> {
     OfBuckets(buckets::Call),
     /// About where buckets are replicated to.
     OfTargets(targets::Call),
+    OfTiers(tiers::Call<'a>),
     OfProviders(providers::Call<'a>),
     /// About users, groups, policies or access keys.
     OfIdentities(identities::Call),
@@ -191,7 +193,8 @@ impl<'a> Asked<'a> {
                 let known = of_settings.or(of_identities).or(of_buckets).or(of_providers);
                 let known = known
                     .or(of_master_keys)
-                    .or(targets::Call::of(method, operation).map(Self::OfTargets));
+                    .or(targets::Call::of(method, operation).map(Self::OfTargets))
+                    .or(tiers::Call::of(method, operation).map(Self::OfTiers));
                 known.or(to_look_on).or(of_unset).unwrap_or(Self::Unknown)
             }
         }

@@ -22,7 +22,7 @@ use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
-pub use kept::{AccessKey, DirectoryEntry, Group, Kept, NamedPolicy, RemoteTarget, User};
+pub use kept::{AccessKey, DirectoryEntry, Group, Kept, NamedPolicy, RemoteTarget, Tier, User};
 pub use keys::Keys;
 pub use secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 pub use sessions::{Session, Sessions};

@@ -5,11 +5,13 @@
 //! that field may be what narrows it.
 
 mod succession;
+mod transition;
 
 use serde::{Deserialize, Serialize};
 
 use crate::object::{DAY_MS, Tags};
 pub use succession::{Due, Seen, Standing, Succession};
+pub use transition::{Leaving, NoncurrentTransition, Transition, When};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Rules(pub Vec<Rule>);
@@ -26,6 +28,10 @@ pub struct Rule {
     pub deleted_days: Option<u32>,
     /// So long after it began, an upload is aborted.
     pub upload_days: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transition: Option<Transition>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub noncurrent_transition: Option<NoncurrentTransition>,
 }
 
 /// All of it has to hold.
@@ -87,6 +93,12 @@ impl Filter {
 }
 
 impl Rule {
+    /// Those that it sends versions to.
+    pub fn tiers(&self) -> impl Iterator<Item = &str> {
+        let current = self.transition.iter().map(|transition| transition.tier.as_str());
+        current.chain(self.noncurrent_transition.iter().map(|transition| transition.tier.as_str()))
+    }
+
     fn takes_all_versions(&self) -> bool {
         self.deleted_days.is_some()
             || matches!(self.expiration, Some(Expiration::AllVersionsDays(_)))
@@ -137,7 +149,10 @@ impl Rules {
     /// Under which versions may be due: in order, and none within another.
     pub fn prefixes(&self) -> Vec<&str> {
         let rules = self.enabled().filter(|rule| {
-            rule.expiration.is_some() || rule.noncurrent.is_some() || rule.deleted_days.is_some()
+            rule.expiration.is_some()
+                || rule.noncurrent.is_some()
+                || rule.deleted_days.is_some()
+                || rule.tiers().next().is_some()
         });
         let mut prefixes: Vec<&str> = rules.map(|rule| rule.filter.prefix.as_str()).collect();
         prefixes.sort_unstable();

@@ -25,6 +25,7 @@ pub mod store;
 mod tagging;
 #[cfg(test)]
 pub(crate) mod testing;
+mod tier;
 mod upload;
 mod value;
 pub(crate) mod version;
@@ -50,6 +51,8 @@ pub use repair::lost::LOST_AFTER;
 pub use repair::settle::Rested;
 pub use replication::{Amendment, Debt, Original, OwedRemoval, Owing, Subject, Sweep};
 pub use store::{ClassParity, Deployment, Place, Store};
+pub use tier::sweep::{Sweep as TierSweep, TierUsage};
+pub use tier::{Carrier, Trip};
 pub use upload::checksums::Hasher;
 pub use upload::multipart::{PART_BYTES_MIN, PART_NUMBER_MAX};
 pub use upload::upload_sweep::Swept;

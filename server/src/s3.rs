@@ -53,6 +53,7 @@ mod origins;
 mod post;
 mod post_policy;
 mod read;
+mod remote;
 mod replication;
 mod request;
 mod service;
@@ -66,6 +67,7 @@ mod target;
 #[cfg(test)]
 mod testing;
 mod throttle;
+mod tiers;
 mod token_service;
 mod traced;
 mod unset;
@@ -270,7 +272,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             census: admin::census::Census::default(),
             unpacking: tarball::Unpacking::default(),
         };
-        Self { inner: Rc::new(inner) }
+        let server = Self { inner: Rc::new(inner) };
+        server.store().carry_with(server.carrier());
+        server
     }
 
     pub fn identities(&self) -> &Identities<M, R> {

@@ -69,6 +69,16 @@ reasons! {
     SecretInvalid = 400 "XMinioAdminInvalidSecretKey" "The secret key is invalid.",
     SettingRefused = 400 "XMinioConfigError" "The setting is not possible here.",
     SecretMissing = 400 "XMinioAdminNoSecretKey" "No secret key was provided.",
+    TierBucketMissing = 400 "XMinioAdminTierBucketNotFound" "The bucket of the tier does not exist; make it first",
+    TierCredentialsInvalid = 400 "XMinioAdminTierInvalidCredentials" "The tier does not let these credentials put, get and delete",
+    TierCredentialsMissing = 403 "XMinioAdminTierMissingCredentials" "A tier needs an access key and its secret; roles are not taken.",
+    TierExists = 409 "XMinioAdminTierAlreadyExists" "Specified remote tier already exists",
+    TierInvalid = 400 "XMinioAdminTierInvalidConfig" "The tier cannot be used",
+    TierMissing = 404 "XMinioAdminTierNotFound" "Specified remote tier was not found",
+    TierNameInvalid = 400 "XMinioAdminTierNameNotUpperCase" "The name of a tier has capitals, digits and -_. behind the first, 64 at most.",
+    TierNameReserved = 400 "XMinioAdminTierReserved" "That is the name of a storage class; choose another.",
+    TierNeeded = 400 "XMinioAdminTierBackendNotEmpty" "Versions are on the tier, or on their way there; remove its rules, and delete them or copy them onto themselves.",
+    TierTypeUnsupported = 400 "XMinioAdminTierTypeUnsupported" "A tier is of type minio or s3.",
 }
 
 /// A reason, and what exactly is wrong.

@@ -25,12 +25,10 @@ const NO_BACKLOG: &str =
     "The backlog of replication is not listed; `mc replicate status` tells how long it is.";
 const KEYS_MOVE: &str = "Keys move to a new pool until it has its share; that cannot be stopped.";
 
-const QUESTIONS: [Unset; 10] = [
+const QUESTIONS: [Unset; 8] = [
     told("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),
     told("site-replication/info", Action::SiteReplicationInfo, r#"{"enabled":false}"#),
     told("site-replication/status", Action::SiteReplicationInfo, r#"{"Enabled":false}"#),
-    told("tier", Action::ListTier, "[]"),
-    told("tier-stats", Action::ListTier, "[]"),
     told("top/locks", Action::TopLocksInfo, "[]"),
     refused("replication/diff", Action::ReplicationDiff, NO_BACKLOG),
     refused("pools/cancel", Action::Decommission, POOLS_STAY),
@@ -56,6 +54,6 @@ mod tests {
                 assert!(serde_json::from_str::<serde_json::Value>(answer).is_ok(), "{answer}");
             }
         }
-        assert_eq!(Unset::of("PUT", "tier"), None);
+        assert_eq!(Unset::of("PUT", "list-jobs"), None);
     }
 }

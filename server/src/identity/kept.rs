@@ -83,6 +83,53 @@ impl Kept for RemoteTarget {
     }
 }
 
+/// A bucket of another store that has the bytes of versions, and who this store is there.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Tier {
+    #[serde(skip)]
+    pub secret: Secret,
+    pub access_key: String,
+    /// As clients call it: `minio` or `s3`.
+    pub kind: String,
+    /// Host and port.
+    pub endpoint: String,
+    pub is_secure: bool,
+    pub bucket: String,
+    pub prefix: String,
+    pub region: String,
+    /// Of its parcels there; empty for the usual one.
+    pub storage_class: String,
+}
+
+impl Tier {
+    /// As far as a request to it goes.
+    pub fn as_target(&self) -> RemoteTarget {
+        let Self { secret, access_key, endpoint, is_secure, bucket, region, .. } = self.clone();
+        let (arn, pause_max_s, source) = Default::default();
+        RemoteTarget {
+            secret,
+            access_key,
+            arn,
+            endpoint,
+            is_secure,
+            bucket,
+            region,
+            pause_max_s,
+            source,
+        }
+    }
+}
+
+impl Kept for Tier {
+    const FOLDER: &'static str = "tier/";
+    fn secret(&self) -> Option<&Secret> {
+        Some(&self.secret)
+    }
+    fn set_secret(&mut self, secret: Secret) {
+        self.secret = secret;
+    }
+}
+
 /// A further key of a user or of root, which may do no more than these: MinIO's service account.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct AccessKey {

@@ -154,6 +154,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         self.publish().await?;
         let sealed = self.seal_anew::<User>().await? + self.seal_anew::<AccessKey>().await?;
         let sealed = sealed + self.seal_anew::<super::RemoteTarget>().await?;
+        let sealed = sealed + self.seal_anew::<super::Tier>().await?;
         let sealed = sealed + self.seal_settings_anew().await?;
         if is_former || sealed > 0 {
             tracing::info!(

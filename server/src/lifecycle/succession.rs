@@ -7,7 +7,7 @@
 use basalt_engine::units::OperationId;
 use bytes::Bytes;
 
-use super::{Expiration, Rule, Rules, after_days};
+use super::{Expiration, Leaving, Rule, Rules, When, after_days};
 use crate::object::{Tags, VersionName};
 
 /// A version as it was listed.
@@ -25,6 +25,7 @@ pub struct Seen {
     pub is_protected: bool,
     /// Its bytes are gone: it stands in for no older one.
     pub is_lost: bool,
+    pub is_on_tier: bool,
 }
 
 /// A version that is to go, if it still has that record and that standing.
@@ -51,7 +52,11 @@ pub enum Standing {
 
 /// The versions of one key that were seen so far.
 #[derive(Default)]
-pub struct Succession(Option<OpenKey>);
+pub struct Succession {
+    open: Option<OpenKey>,
+    /// Those that stay, and are to go to a tier.
+    leaving: Vec<Leaving>,
+}
 
 struct OpenKey {
     current: Seen,
@@ -77,13 +82,18 @@ impl Succession {
     /// Takes the next version, and answers what is known to be due with that: it, or the current one of the key before.
     pub fn see(&mut self, rules: &Rules, seen: Seen, now_ms: u64) -> Option<Due> {
         let rules =
-            rules.enabled().filter(|rule| rule.filter.holds(&seen.key, seen.size, &seen.tags));
+            || rules.enabled().filter(|rule| rule.filter.holds(&seen.key, seen.size, &seen.tags));
         if seen.is_current {
             let ended = self.end().filter(|due| due.key != seen.key);
-            let fate = rules.map(|rule| fate(rule, &seen, now_ms)).max().unwrap_or(Fate::Stays);
+            let fate = rules().map(|rule| fate(rule, &seen, now_ms)).max().unwrap_or(Fate::Stays);
+            if fate == Fate::Stays {
+                let transitions = rules().filter_map(|rule| rule.transition.as_ref());
+                let times = transitions.map(|one| (one.when.due_ms(seen.modified_ms), &one.tier));
+                self.leaving.extend(seen.leaving(times, now_ms));
+            }
             let (successor_ms, behind) =
                 (seen.modified_ms, Standing::Behind(seen.name, seen.operation));
-            self.0 = (!seen.is_lost).then_some(OpenKey {
+            self.open = (!seen.is_lost).then_some(OpenKey {
                 successor_ms,
                 behind,
                 current: seen,
@@ -92,7 +102,7 @@ impl Succession {
             });
             return ended;
         }
-        let Some(open) = self.0.as_mut().filter(|open| open.current.key == seen.key) else {
+        let Some(open) = self.open.as_mut().filter(|open| open.current.key == seen.key) else {
             return self.end();
         };
         // The clocks of two writers may differ, and a replica may have come before an older one.
@@ -100,7 +110,7 @@ impl Succession {
             successor_ms if successor_ms >= seen.modified_ms => successor_ms,
             _ => open.current.modified_ms.max(seen.modified_ms),
         };
-        let is_due = rules.filter_map(|rule| rule.noncurrent).any(|limit| {
+        let is_due = rules().filter_map(|rule| rule.noncurrent).any(|limit| {
             open.kept >= limit.newer
                 && (limit.days == 0 || after_days(since_ms, limit.days) <= now_ms)
         });
@@ -110,15 +120,24 @@ impl Succession {
             _ => is_due.then_some(open.behind),
         };
         if standing.is_none() && !seen.is_lost {
+            let transitions = rules().filter_map(|rule| rule.noncurrent_transition.as_ref());
+            let transitions = transitions.filter(|one| open.kept >= one.newer);
+            let times = transitions.map(|one| (When::Days(one.days).due_ms(since_ms), &one.tier));
+            self.leaving.extend(seen.leaving(times, now_ms));
             open.kept = open.kept.saturating_add(1);
             open.behind = Standing::Behind(seen.name, seen.operation);
         }
         standing.map(|standing| seen.due(standing))
     }
 
+    /// Those of all that were seen since the last call.
+    pub fn take_leaving(&mut self) -> Vec<Leaving> {
+        std::mem::take(&mut self.leaving)
+    }
+
     /// The key has no more versions.
     pub fn end(&mut self) -> Option<Due> {
-        let OpenKey { current, fate, kept, .. } = self.0.take()?;
+        let OpenKey { current, fate, kept, .. } = self.open.take()?;
         match fate {
             Fate::Stays => None,
             Fate::IsDeleted => Some(current.due(Standing::Current)),
@@ -130,6 +149,18 @@ impl Succession {
 }
 
 impl Seen {
+    /// For the tier that it was due for first. What has no bytes on the drives stays.
+    fn leaving<'a>(
+        &self,
+        times: impl Iterator<Item = (u64, &'a String)>,
+        now_ms: u64,
+    ) -> Option<Leaving> {
+        let (_, tier) = times.min().filter(|(due_ms, _)| *due_ms <= now_ms)?;
+        let (key, name, operation) = (self.key.clone(), self.name, self.operation);
+        let has_bytes = self.size > Some(0) && !self.is_lost && !self.is_on_tier;
+        has_bytes.then(|| Leaving { key, name, operation, tier: tier.clone() })
+    }
+
     fn due(self, standing: Standing) -> Due {
         Due { key: self.key, name: self.name, operation: self.operation, standing }
     }

@@ -18,8 +18,8 @@ fn noncurrent(days: u32, newer: u32) -> Rule {
     Rule { noncurrent: Some(Noncurrent { days, newer }), ..enabled() }
 }
 
-/// Versions of one key, each an object, a marker, protected or lost, in capitals if current, with its age in days.
-/// Answers the first letter of the standing in which each is due.
+/// Versions of one key, each an object, a marker, protected, lost or on a tier, in capitals if current, with its age in days.
+/// Answers the first letter of the standing in which each is due, or L where it is leaving.
 fn judged(rule: Rule, versions: &str) -> String {
     let (rules, mut succession, mut dues) = (Rules(vec![rule]), Succession::default(), Vec::new());
     for (place, word) in (0..).zip(versions.split(' ')) {
@@ -33,12 +33,16 @@ fn judged(rule: Rule, versions: &str) -> String {
             is_current: word.starts_with(char::is_uppercase),
             is_protected: word.starts_with(['p', 'P']),
             is_lost: word.starts_with(['l', 'L']),
+            is_on_tier: word.starts_with(['t', 'T']),
         };
         dues.extend(succession.see(&rules, seen, NOW_MS));
     }
     let mut letters = vec!['-'; versions.split(' ').count()];
     for due in dues.into_iter().chain(succession.end()) {
         letters[due.operation.0 as usize] = format!("{:?}", due.standing).remove(0);
+    }
+    for leaving in succession.take_leaving() {
+        letters[leaving.operation.0 as usize] = 'L';
     }
     letters.into_iter().collect()
 }
@@ -119,4 +123,35 @@ fn stored_rules_are_read_as_they_were_written_or_not_at_all() {
     let rule = Rule { expiration: Some(AllVersionsDays(1)), ..noncurrent(2, 3) };
     assert_eq!(serde_json::from_str::<Rules>(stored).unwrap(), Rules(vec![rule]));
     assert!(serde_json::from_str::<Rules>(&stored.replace("larger", "older")).is_err());
+}
+
+#[test]
+fn what_is_to_go_to_a_tier() {
+    let tier = || "COLD".to_owned();
+    let at = |when| Rule { transition: Some(Transition { when, tier: tier() }), ..enabled() };
+    let behind = |days, newer| {
+        let transition = NoncurrentTransition { days, newer, tier: tier() };
+        Rule { noncurrent_transition: Some(transition), ..enabled() }
+    };
+    for (rule, versions, expected) in [
+        (at(When::Days(0)), "O0 o9", "L-"),
+        (at(When::Days(3)), "O3", "-"),
+        (at(When::Days(3)), "P4", "L"),
+        (at(When::Days(0)), "T4", "-"),
+        (at(When::Days(0)), "M4 o9", "--"),
+        (at(When::Days(0)), "L4", "-"),
+        (at(When::DateMs(NOW_MS)), "O0", "L"),
+        (at(When::DateMs(NOW_MS + DAY_MS)), "O9", "-"),
+        (Rule { expiration: Some(Days(3)), ..at(When::Days(1)) }, "O4", "C"),
+        (behind(0, 0), "O0 o1 m2 t3 o4", "-L--L"),
+        (behind(3, 0), "O3 o4 o9", "--L"),
+        (behind(0, 1), "O0 o1 o2", "--L"),
+        (
+            Rule { noncurrent: Some(Noncurrent { days: 3, newer: 0 }), ..behind(0, 0) },
+            "O0 o4 o9",
+            "-LB",
+        ),
+    ] {
+        assert_eq!(judged(rule.clone(), versions), expected, "{versions} by {rule:?}");
+    }
 }

@@ -1,5 +1,6 @@
 //! When buckets are gone through for what their lifecycle rules make due, and by whom: the node that has the first drive
-//! of the first set that answers. Buckets take turns page by page, so that none waits for a large one.
+//! of the first set that answers. Buckets take turns page by page, so that none waits for a large one. The sweep of tiers
+//! has its turn among them.
 //!
 //! Nothing that is safe depends on the pauses, or on there being only one who does it.
 
@@ -11,7 +12,7 @@ use basalt_net::mailbox::Mailbox;
 
 use super::upkeep::{Seats, has_first_that_answers};
 use crate::object::bucket::SYSTEM_SET;
-use crate::object::{Deleted, Deletion, Edition, Error, Pass, Result, Step, Store};
+use crate::object::{Deleted, Deletion, Edition, Error, Pass, Result, Step, Store, TierSweep};
 use crate::settings::adjustable::rest_for;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,15 +54,27 @@ pub async fn expire_forever<M: Mailbox, R: Runtime>(
     announce: impl AsyncFn(&str, &Deletion, Deleted),
 ) {
     let (runtime, mut passes) = (store.runtime(), Passes::new());
-    let mut looked = runtime.now();
+    let (mut looked, mut sweep) = (runtime.now(), None);
     loop {
         let pace = setting();
         let left = pace.interval.saturating_sub(runtime.now().since(looked));
         if left.is_zero() {
             passes = renewed(&store, &seats, passes).await;
+            sweep = renewed_sweep(&store, &seats, sweep).await;
             looked = runtime.now();
-        } else if passes.is_empty() {
+        } else if passes.is_empty() && sweep.is_none() {
             rest_for(runtime, left, || setting() != pace).await;
+        }
+        if let Some(under_way) = &mut sweep {
+            let began = runtime.now();
+            let step = under_way.step().await;
+            if step.inspect_err(|error| tracing::debug!(%error, "tiers are swept later"))
+                != Ok(false)
+            {
+                sweep = None;
+            }
+            let rest = (runtime.now().since(began) * pace.rest_factor).min(pace.interval);
+            rest_for(runtime, rest, || setting() != pace).await;
         }
         for (name, mut pass) in std::mem::take(&mut passes) {
             let of_bucket =
@@ -99,6 +112,18 @@ async fn renewed<M: Mailbox, R: Runtime>(
         passes.extend(pass.map(|pass| (name, pass)));
     }
     passes
+}
+
+async fn renewed_sweep<M: Mailbox, R: Runtime>(
+    store: &Store<M, R>,
+    seats: &Seats,
+    under_way: Option<TierSweep<M, R>>,
+) -> Option<TierSweep<M, R>> {
+    let sweep = match under_way {
+        None => TierSweep::begin(store).await.ok()??,
+        Some(sweep) => sweep,
+    };
+    has_first_that_answers(store, SYSTEM_SET, seats).await.then_some(sweep)
 }
 
 fn noted<M: Mailbox, R: Runtime, T>(

@@ -298,6 +298,8 @@ pub struct ObjectInfo {
     pub protection: Protection,
     /// Where it is encrypted.
     pub envelope: Option<Envelope>,
+    /// That has its bytes.
+    pub tier: Option<String>,
 }
 
 /// A part of an object that was uploaded in parts.
@@ -393,6 +395,8 @@ pub struct ListedObject {
     pub etag: Etag,
     pub modified_ms: u64,
     pub class: StorageClass,
+    /// That has its bytes.
+    pub tier: Option<String>,
     /// The kept checksums' algorithms, for S3's ChecksumAlgorithm.
     pub checksums: Vec<Checksum>,
     /// Its metadata and tags as they rest.

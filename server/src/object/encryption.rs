@@ -19,6 +19,7 @@ use basalt_net::mailbox::Mailbox;
 
 use super::error::{Error, Result};
 use super::store::Store;
+use super::tier::stub::Stub;
 use crate::wrapping::KEY_BYTES;
 use envelope::{Encryption, Envelope, ObjectKey};
 pub(super) use key_of_objects::KeyOfObjects;
@@ -139,12 +140,16 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 }
 
-/// The envelope of a version; `None` where its bytes are stored as they are.
+/// The envelope of a version; `None` where its payloads are its bytes as they are.
 pub(super) fn envelope_of(annex: &Annex) -> Result<Option<Envelope>> {
     let unknown = Error::Transformed { transform: annex.transform };
     match annex.transform {
         Transform::None => Ok(None),
-        Transform::Encrypted => Envelope::decode(&annex.wrapped_key).map(Some).ok_or(unknown),
+        Transform::Encrypted => match Stub::of(annex) {
+            Some((_, wrapped_key)) if wrapped_key.is_empty() => Ok(None),
+            Some((_, wrapped_key)) => Envelope::decode(&wrapped_key).map(Some).ok_or(unknown),
+            None => Envelope::decode(&annex.wrapped_key).map(Some).ok_or(unknown),
+        },
         Transform::Compressed | Transform::Both => Err(unknown),
     }
 }

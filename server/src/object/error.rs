@@ -82,6 +82,8 @@ pub enum Error {
     Transformed { transform: Transform },
     #[error(transparent)]
     Encryption(#[from] Fault),
+    #[error("tier {tier} fails: {reason}")]
+    Tier { tier: String, reason: String },
     #[error("the version is protected by {by}")]
     Protected { by: &'static str },
     #[error("a bucket with object lock must have versioning enabled, with no key excluded")]

@@ -1,9 +1,11 @@
-//! A pass over one bucket, a page at a time, that removes what its lifecycle rules make due: versions, then uploads.
+//! A pass over one bucket, a page at a time, that removes what its lifecycle rules make due, or takes it to a tier: versions,
+//! then uploads.
 //!
 //! A listing only proposes. Each removal reads the bucket to see that the rules still count, and is conditional on the
 //! record that was judged and on its standing. So a pass may stop anywhere, and several may run at once.
 
-use std::collections::VecDeque;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use basalt_engine::seam::{Moment, Runtime};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
 
 use super::api::{
     Bucket, Condition, Deleted, Deletion, ListUploads, ListVersions, ListedUpload, ListedVersion,
@@ -19,11 +22,13 @@ use super::api::{
 use super::bucket::rules::Edition;
 use super::error::{Error, Result};
 use super::store::Store;
+use super::tier::Trip;
 use super::version::annex::check_removal;
-use crate::lifecycle::{Due, Rules, Seen, Standing, Succession};
+use crate::lifecycle::{Due, Leaving, Rules, Seen, Standing, Succession};
 
 const PAGE: u32 = 500;
 const KEYS_IN_FLIGHT: usize = 32;
+const TRANSITIONS_IN_FLIGHT: usize = 8;
 /// The setting with the key that a long pass has come to. Whoever begins next goes on behind it, so that restarts and
 /// new rules do not keep the end of a large bucket waiting for ever.
 const BOOKMARK: &str = "lifecycle-bookmark";
@@ -70,6 +75,8 @@ pub struct Pass<M: Mailbox, R: Runtime> {
     succession: Succession,
     uploads_after: Option<UploadsFrom>,
     bookmarked: Moment,
+    /// Whether each works that was needed so far. One that has failed is left to the next pass.
+    tiers: RefCell<BTreeMap<String, bool>>,
 }
 
 impl<M: Mailbox, R: Runtime> Pass<M, R> {
@@ -96,6 +103,7 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
             succession: Succession::default(),
             uploads_after: None,
             bookmarked: store.runtime().now(),
+            tiers: RefCell::default(),
         }))
     }
 
@@ -114,6 +122,8 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         let dues = self.judge(prefix).await?;
         let looked = self.store.runtime().now().since(began);
         self.expire(&dues, announce).await;
+        let leaving = self.succession.take_leaving();
+        Box::pin(self.take_to_tiers(&leaving)).await;
         Ok(Step { looked, is_last: false })
     }
 
@@ -173,6 +183,27 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         }
     }
 
+    async fn take_to_tiers(&self, leaving: &[Leaving]) {
+        // Each version that is begun with leaves a receipt, so a tier that is down is found out before.
+        for Leaving { key, tier, .. } in leaving {
+            if !self.tiers.borrow().contains_key(tier) {
+                self.tiers.borrow_mut().insert(tier.clone(), true);
+                self.noted(key, self.store.trip(tier, Trip::Check).await);
+            }
+        }
+        let take = async |leaving: &Leaving| {
+            let is_wanted = async || self.ruled_bucket().await.map(drop);
+            self.store.transition(&self.ruled_bucket().await?, leaving, is_wanted).await
+        };
+        let taking =
+            stream::iter(leaving).for_each_concurrent(TRANSITIONS_IN_FLIGHT, async |leaving| {
+                if self.tiers.borrow()[&leaving.tier] {
+                    self.noted(&leaving.key, take(leaving).await);
+                }
+            });
+        taking.await;
+    }
+
     /// Those of the next page. Answers whether it was the last.
     async fn abort_uploads(&mut self) -> Result<bool> {
         let (bucket, prefix, after) =
@@ -213,9 +244,18 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
 
     /// Counts a failure. That something has changed since it was judged is none.
     fn noted<T>(&self, key: &Bytes, outcome: Result<T>) -> Option<T> {
-        use Error::{NoSuchBucket, NoSuchKey, NoSuchUpload, PreconditionFailed};
+        use Error::{NoSuchBucket, NoSuchKey, NoSuchUpload, NoSuchVersion, PreconditionFailed};
         match &outcome {
-            Ok(_) | Err(PreconditionFailed | NoSuchKey | NoSuchUpload | NoSuchBucket) => {}
+            Ok(_)
+            | Err(PreconditionFailed | NoSuchKey | NoSuchVersion | NoSuchUpload | NoSuchBucket) => {
+            }
+            Err(Error::Tier { tier, reason }) => {
+                if self.tiers.borrow_mut().insert(tier.clone(), false) == Some(true) {
+                    let text = "versions stay on the drives while their tier fails; see `mc ilm tier check`";
+                    tracing::warn!(bucket = self.bucket, tier, reason, "{text}");
+                    self.store.count_expiry(|counts| counts.failures += 1);
+                }
+            }
             Err(error) => {
                 tracing::debug!(bucket = self.bucket, ?key, %error, "what is due is left to the next pass");
                 self.store.count_expiry(|counts| counts.failures += 1);
@@ -236,6 +276,7 @@ fn seen(entry: ListedVersion, now_ms: u64) -> Option<Seen> {
         is_current: is_latest,
         is_protected: object.is_pending || check_removal(object.protection, false, now_ms).is_err(),
         is_lost: object.is_lost,
+        is_on_tier: object.tier.is_some(),
         key: object.key,
     })
 }

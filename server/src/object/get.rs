@@ -9,14 +9,14 @@ use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
 
 use super::api::{ObjectInfo, ObjectPart, Span, StorageClass};
-use super::encryption::packages::Unpacking;
-use super::encryption::{Fault, envelope_of};
+use super::encryption::envelope_of;
 use super::error::{Error, Result};
 use super::home::Home;
 use super::metadata::{decode_checksums, decode_metadata, parts_in};
 use super::payload::manifest::{self, Manifest};
 use super::payload::read::{PayloadReader, Turn};
 use super::store::{Known, Store};
+use super::tier::stub::{Stub, tier_of};
 use super::upload::parts;
 use super::version::VersionName;
 pub use body::ObjectBody;
@@ -82,7 +82,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             PayloadForm::Manifest => {
                 Some(self.whole_manifest(key, &record.payload(0)).await?.parts)
             }
-            PayloadForm::None | PayloadForm::Inline => parts_in(record.checksums()),
+            PayloadForm::None | PayloadForm::Inline => {
+                match (parts_in(record.checksums()), Stub::of(&record.annex())) {
+                    (None, Some((stub, _))) => {
+                        Box::pin(self.manifest_on_tier(&stub)).await?.map(|manifest| manifest.parts)
+                    }
+                    (table, _) => table,
+                }
+            }
         };
         // A table that is not there was lost by nobody: the record came from elsewhere.
         Ok(table.and_then(parts::decode).unwrap_or_default())
@@ -115,7 +122,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.object_in(bucket, Known::of(&found), key, version, with_copy).await
     }
 
-    async fn object_in(
+    pub(super) async fn object_in(
         &self,
         bucket: &str,
         known: Known,
@@ -161,31 +168,18 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         span: Span,
     ) -> Result<ObjectBody<M, R>> {
         assert!(span.start <= span.end && span.end <= record.size());
-        let mut body = ObjectBody::of(self, key);
-        match (envelope_of(&record.annex())?, &copy) {
-            (Some(envelope), _) => {
-                let cipher = self.key_in(&envelope).await?.cipher;
-                body.unpacking = Some(Box::new(Unpacking::new(cipher)));
-            }
-            (None, Some(copy)) => {
-                body.bytes = Some(copy.slice(span.start as usize..span.end as usize));
-                return Ok(body);
-            }
+        let (mut body, annex) = (ObjectBody::of(self, key), record.annex());
+        match (envelope_of(&annex)?, &copy) {
+            (Some(envelope), _) => body.decrypt_with(self.key_in(&envelope).await?),
+            (None, Some(copy)) => return Ok(body.at_hand(copy, span)),
             (None, None) => {}
         }
-        let mut start = 0;
-        for layout in self.parts_payloads(key, record).await? {
-            start += body.add(layout, start, span)?;
+        match Stub::of(&annex) {
+            Some((stub, _)) => Box::pin(body.on_tier(stub, record.size(), span)).await,
+            None => {
+                body.on_drives(self.parts_payloads(key, record).await?, copy, record.size(), span)
+            }
         }
-        if body.unpacking.is_some() && start != record.size() {
-            return Err(Fault::Altered.into());
-        }
-        if let Some(copy) = copy
-            && let Some((_, stored)) = body.later.pop_front()
-        {
-            body.bytes = Some(copy.slice(stored.start as usize..stored.end as usize));
-        }
-        Ok(body)
     }
 
     /// The payloads that a manifest lists.
@@ -239,6 +233,7 @@ impl Object {
             metadata,
             tags,
             protection: annex.protection,
+            tier: tier_of(&annex),
             envelope: envelope_of(&annex).unwrap_or_default(),
             checksums: decode_checksums(record.checksums()).unwrap_or_default(),
         }

@@ -27,6 +27,7 @@ use super::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, Storag
 use super::error::Result;
 use super::metadata::{decode_checksums, decode_metadata};
 use super::store::Store;
+use super::tier::stub::tier_of;
 
 /// Keys asked of a drive at once: one more than a client takes tells whether its listing goes on.
 const PAGE_KEYS: u32 = 1001;
@@ -137,8 +138,10 @@ impl Found {
 }
 
 pub(super) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
+    let annex = record.annex();
     ListedObject {
         key,
+        tier: tier_of(&annex),
         size: record.size(),
         etag: record.etag(),
         modified_ms: record.modified_ms(),
@@ -146,7 +149,7 @@ pub(super) fn listed_object(key: Bytes, record: &Record) -> ListedObject {
         checksums: decode_checksums(record.checksums()).unwrap_or_default(),
         kept: record.metadata(),
         operation: record.operation(),
-        protection: record.annex().protection,
+        protection: annex.protection,
         is_lost: record.kind() == Kind::Lost,
         is_pending: record.is_pending(),
     }
@@ -157,6 +160,7 @@ impl ListedObject {
     pub(crate) fn new(key: Bytes, etag: basalt_engine::record::Etag) -> Self {
         let (class, checksums) = (StorageClass::Standard, Vec::new());
         Self {
+            tier: None,
             key,
             size: 5,
             etag,

@@ -30,6 +30,7 @@ use super::payload::layout::Spread;
 use super::payload::read::WindowCounts;
 use super::repair::lost::Missed;
 use super::replication::KnownRules;
+use super::tier::Carrier;
 use super::upload::family::Ending;
 
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
@@ -98,6 +99,7 @@ struct Core<M, R> {
     editions: Editions,
     known_rules: KnownRules,
     key_of_objects: KeyOfObjects,
+    carrier: RefCell<Option<Carrier>>,
     expiry: RefCell<ExpiryCounts>,
     settled: Cell<(u64, Moment)>,
     ending: RefCell<Ending>,
@@ -169,6 +171,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             editions: Editions::default(),
             known_rules: KnownRules::default(),
             key_of_objects: KeyOfObjects::default(),
+            carrier: RefCell::default(),
             expiry: RefCell::default(),
             settled: Cell::default(),
             ending: RefCell::default(),
@@ -198,6 +201,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
     pub(super) fn key_of_objects(&self) -> &KeyOfObjects {
         &self.core.key_of_objects
+    }
+
+    /// Gives this core its way to tiers.
+    pub fn carry_with(&self, carrier: Carrier) {
+        self.core.carrier.replace(Some(carrier));
+    }
+    pub(super) fn carrier(&self) -> Option<Carrier> {
+        self.core.carrier.borrow().clone()
     }
 
     pub fn runtime(&self) -> &R {

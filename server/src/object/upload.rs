@@ -302,7 +302,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let home = self.home_to_write(bucket, key).await?;
         let names = UploadPlace::new(home.place, found.incarnation, key, id);
         let (versioning, quota) = (found.versioning_of(key), found.quota());
-let replication = self.replication_of(&found, key).await?;
+        let replication = self.replication_of(&found, key).await?;
         let (lock, encryption) = (found.lock.unwrap_or_default(), found.encryption);
         Ok((home, UploadPlace { versioning, quota, lock, replication, encryption, ..names }))
     }

@@ -137,6 +137,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Asked::OfTargets(call) => {
                 Box::pin(self.manage_targets(call, &target.query, &body)).await
             }
+            Asked::OfTiers(call) => Box::pin(self.manage_tiers(call, &target.query, &body)).await,
             Asked::OfProviders(call) => self.provide((call, &body), secret).await,
             Asked::OfIdentities(call) => {
                 self.manage((call, &target.query, body), (&asking, secret), arrival.now_ms).await
@@ -186,6 +187,7 @@ fn let_in(
         Asked::OfSettings(call) => settings_calls::Call::check(asking).map(|()| call.carries()),
         Asked::OfBuckets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
         Asked::OfTargets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
+        Asked::OfTiers(call) => asking.check(&[call.action()]).map(|()| call.carries()),
         Asked::OfProviders(call) => providers::Call::check(asking).map(|()| call.carries()),
         Asked::OfIdentities(call) => {
             call.check(asking, &parameters(query)).map(|()| call.carries())

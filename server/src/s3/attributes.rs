@@ -123,6 +123,11 @@ pub(super) fn storage_class(headers: &HeaderMap) -> Result<StorageClass, Failure
     }
 }
 
+/// The name of its tier, where a version is on one.
+pub(super) fn shown_class(class: StorageClass, tier: Option<&str>) -> &str {
+    tier.unwrap_or(storage_class_name(class))
+}
+
 pub(super) fn storage_class_name(class: StorageClass) -> &'static str {
     match class {
         StorageClass::Standard => "STANDARD",
@@ -346,6 +351,7 @@ mod tests {
         ObjectInfo {
             protection: Default::default(),
             envelope: None,
+            tier: None,
             operation: OperationId(1),
             size,
             etag: Etag { md5: [0xab; 16], parts: 0 },

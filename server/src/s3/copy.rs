@@ -61,7 +61,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         // A former version of itself becomes the current one.
         let is_same = is_same && origin.version.is_none();
-        let is_described_anew = replaces || replaces_tags || class != info.class;
+        let is_described_anew =
+            replaces || replaces_tags || class != info.class || info.tier.is_some();
         let is_encrypted_anew = encryption::is_spoken_of(headers) || info.envelope.is_some();
         if is_same
             && !is_described_anew

@@ -21,7 +21,7 @@ use crate::object::{
 };
 
 /// With this all other headers of a write or a read begin.
-const ALGORITHM: &str = "x-amz-server-side-encryption";
+pub(super) const ALGORITHM: &str = "x-amz-server-side-encryption";
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 const CONTEXT: &str = "x-amz-server-side-encryption-context";
 const BUCKET_KEY: &str = "x-amz-server-side-encryption-bucket-key-enabled";
@@ -37,12 +37,12 @@ const CUSTOMER_OF_SOURCE: [&str; 3] = [
     "x-amz-copy-source-server-side-encryption-customer-key-md5",
 ];
 
-const AES: &str = "AES256";
+pub(super) const AES: &str = "AES256";
 const KMS: &str = "aws:kms";
 /// May stand before the name of a master key, and does in answers.
 const KEY_ARN: &str = "arn:aws:kms:";
 /// In base64; it rests in the object's envelope.
-const CONTEXT_BYTES_MAX: usize = 640;
+const CONTEXT_BYTES_MAX: usize = 512;
 const ROOT: &str = "ServerSideEncryptionConfiguration";
 
 /// Whether a header of that name is one of those that are understood here.

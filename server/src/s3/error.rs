@@ -305,6 +305,13 @@ impl From<object::Error> for Failure {
             }
             E::NotUpgraded { .. } => with_text(Code::ServiceUnavailable),
             E::Transformed { .. } => with_text(Code::NotImplemented),
+            E::Tier { tier, reason } => {
+                tracing::warn!(tier, reason, "a request has failed at a tier");
+                let text = format!(
+                    "Tier {tier} does not do what it is asked; the log of the server says why."
+                );
+                Failure::new(Code::ServiceUnavailable, text)
+            }
             E::Encryption(fault) => fault.clone().into(),
             // `mc` knows it by this text.
             E::Protected { .. } => Failure::told(

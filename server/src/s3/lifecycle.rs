@@ -34,6 +34,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             let text = "ExpiredObjectAllVersions and DelMarkerExpiration cannot be used in a bucket with object lock.";
             return Err(Failure::new(Code::InvalidArgument, text));
         }
+        self.check_tiers_of(&rules).await?;
         for rule in rules.0.iter_mut().filter(|rule| rule.id.is_empty()) {
             rule.id = format!("{:032x}", self.inner.runtime.random_u128());
         }

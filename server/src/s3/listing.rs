@@ -202,7 +202,7 @@ impl<'a> Page<'a> {
             if shows_owner {
                 owner(xml);
             }
-            xml.text("StorageClass", attributes::storage_class_name(object.class));
+            xml.text("StorageClass", attributes::shown_class(object.class, object.tier.as_deref()));
             if let Some(extras) = extras {
                 extras.write(xml);
             }

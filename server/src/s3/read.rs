@@ -261,7 +261,7 @@ impl Wanted {
             xml.element("ObjectParts", |xml| self.parts(info, parts, xml));
         }
         if self.has("StorageClass") {
-            xml.text("StorageClass", attributes::storage_class_name(info.class));
+            xml.text("StorageClass", attributes::shown_class(info.class, info.tier.as_deref()));
         }
         if self.has("ObjectSize") {
             xml.number("ObjectSize", info.size);
@@ -381,9 +381,13 @@ impl<'a> Asked<'a> {
             let range = format!("bytes {start}-{}/{}", end - 1, info.size);
             answer::set(&mut answer, CONTENT_RANGE, &range);
         }
-        if info.class != StorageClass::Standard {
+        if info.class != StorageClass::Standard || info.tier.is_some() {
             let name = HeaderName::from_static("x-amz-storage-class");
-            answer::set(&mut answer, name, attributes::storage_class_name(info.class));
+            answer::set(
+                &mut answer,
+                name,
+                attributes::shown_class(info.class, info.tier.as_deref()),
+            );
         }
         if !info.tags.is_empty() {
             let name = HeaderName::from_static("x-amz-tagging-count");

@@ -1,12 +1,11 @@
 //! Replication of buckets, as far as S3 is spoken for it: the rules of a bucket here and in `document`, its `targets`,
-//! what other stores send (`receiving`), and what is sent to them (`sender`, `sending`, `remote`, `figures`).
+//! what other stores send (`receiving`), and what is sent to them (`sender`, `sending`, `figures`).
 //!
 //! Invariant: rules name no target but those that were set for their bucket.
 
 mod document;
 mod figures;
 pub(super) mod receiving;
-mod remote;
 mod sender;
 mod sending;
 mod targets;

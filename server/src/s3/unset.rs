@@ -197,15 +197,11 @@ mod tests {
     #[test]
     fn what_is_not_set_can_be_removed_and_not_set() {
         let world = world();
-        for name in ["website"] {
-            let target = format!("/bucket?{name}");
-            assert_eq!(world.ask("DELETE", &target, &[], b"").status, 204, "{name}");
-            let absent = world.ask("DELETE", &format!("/absent?{name}"), &[], b"");
-            refused(&absent, 404, "NoSuchBucket");
-            let put = world.ask("PUT", &target, &[], b"<x/>");
-            refused(&put, 501, "NotImplemented");
-            assert!(put.element("Message").contains(name), "{put:?}");
-        }
+        assert_eq!(world.ask("DELETE", "/bucket?website", &[], b"").status, 204);
+        refused(&world.ask("DELETE", "/absent?website", &[], b""), 404, "NoSuchBucket");
+        let put = world.ask("PUT", "/bucket?website", &[], b"<x/>");
+        refused(&put, 501, "NotImplemented");
+        assert!(put.element("Message").contains("website"), "{put:?}");
     }
 
     #[test]

@@ -157,7 +157,10 @@ impl<'a> Page<'a> {
                     xml.text("ChecksumType", checksum::type_name(one.composite));
                 }
                 xml.number("Size", object.size);
-                xml.text("StorageClass", attributes::storage_class_name(object.class));
+                xml.text(
+                    "StorageClass",
+                    attributes::shown_class(object.class, object.tier.as_deref()),
+                );
             }
             owner(xml);
             if let Some(extras) = extras {

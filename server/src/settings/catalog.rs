@@ -57,7 +57,7 @@ const fn retired(key: &'static str) -> Setting {
 }
 
 const NO_REPLICATION: &str = "one core replicates, 16 keys at a time";
-const NO_TIERS: &str = "there are no tiers";
+const TRANSITIONS: &str = "eight versions go to tiers at a time";
 const NO_EVENTS: &str = "the scrub makes no events";
 const NO_JOBS: &str = "there are no batch jobs";
 const MAKES_WAY: &str = "the scrub makes way by how long its reads take; see scanner speed";
@@ -132,7 +132,7 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
                 .of(OneOf(&["slow", "fast", "auto"])),
             idle("replication_max_workers", "500", NO_REPLICATION).of(Count),
             idle("replication_max_lrg_workers", "10", NO_REPLICATION).of(Count),
-            idle("transition_workers", "100", NO_TIERS).of(Count),
+            idle("transition_workers", "100", TRANSITIONS).of(Count),
             here(
                 "stale_uploads_cleanup_interval",
                 "6h",
@@ -308,7 +308,7 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
         name: "ilm",
         description: "jobs of lifecycle rules",
         settings: &[
-            idle("transition_workers", "100", NO_TIERS).of(Count),
+            idle("transition_workers", "100", TRANSITIONS).of(Count),
             idle("expiration_workers", "100", "expiry goes by scanner speed").of(Count),
         ],
     },

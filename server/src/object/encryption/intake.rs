@@ -40,7 +40,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let Some(object_key) = object_key else {
             return stage::stage(self, key, operation, layout, body).await;
         };
-        let packing = Packing::new(Packages::of(&layout).expect("it was laid out for them"));
+        let packing = Packing::new(
+            Packages::of(layout.part, layout.bytes).expect("it was laid out for them"),
+        );
         let hash = Some(self.hashing().begin_for(body));
         let (pending, sums) = (Bytes::new(), None);
         let mut encrypted = Box::new(Encrypted {

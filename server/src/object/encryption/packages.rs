@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 
 use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
-use basalt_engine::record::Layout;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::Fault;
@@ -15,7 +14,7 @@ use crate::object::api::Span;
 use crate::wrapping::random;
 
 pub(super) const TAG_BYTES: usize = 16;
-const PLAIN_BYTES: u64 = 64 << 10;
+pub(in crate::object) const PLAIN_BYTES: u64 = 64 << 10;
 const FRAME_BYTES: u64 = (NONCE_LEN + TAG_BYTES) as u64;
 
 /// How long the payload of so many bytes is.
@@ -31,12 +30,16 @@ pub(in crate::object) struct Packages {
 }
 
 impl Packages {
-    /// `None` where nothing that is encrypted has that length.
-    pub(in crate::object) fn of(layout: &Layout) -> Option<Self> {
-        let frames = layout.bytes.div_ceil(PLAIN_BYTES + FRAME_BYTES) * FRAME_BYTES;
-        let plain_bytes = layout.bytes.checked_sub(frames)?;
-        (stored_bytes(plain_bytes) == layout.bytes)
-            .then_some(Self { part: layout.part, plain_bytes })
+    /// Those of a payload of so many bytes; `None` where nothing that is encrypted has that length.
+    pub(in crate::object) fn of(part: u16, bytes: u64) -> Option<Self> {
+        let plain_bytes =
+            bytes.checked_sub(bytes.div_ceil(PLAIN_BYTES + FRAME_BYTES) * FRAME_BYTES)?;
+        (stored_bytes(plain_bytes) == bytes).then_some(Self { part, plain_bytes })
+    }
+
+    /// Of something that is no part.
+    pub(in crate::object) fn holding(plain_bytes: u64) -> Self {
+        Self { part: 0, plain_bytes }
     }
 
     /// Where the packages stand that hold these bytes.
@@ -82,7 +85,7 @@ fn gather(package: &mut BytesMut, pending: &mut Bytes, length: usize) -> bool {
 }
 
 /// Makes the packages of one payload.
-pub(super) struct Packing {
+pub(in crate::object) struct Packing {
     packages: Packages,
     first_nonce: [u8; NONCE_LEN],
     number: u64,
@@ -94,12 +97,21 @@ impl Packing {
         Self { packages, first_nonce: random(), number: 0, package: BytesMut::new() }
     }
 
+    /// Under a key that is for these bytes alone: whoever packs them again makes the same packages.
+    pub(in crate::object) fn repeatable(packages: Packages) -> Self {
+        Self { first_nonce: [0; NONCE_LEN], ..Self::new(packages) }
+    }
+
     pub(super) fn is_done(&self) -> bool {
         self.number * PLAIN_BYTES >= self.packages.plain_bytes
     }
 
     /// Takes of `pending` what the next package lacks, and answers that if it is whole.
-    pub(super) fn next(&mut self, cipher: &LessSafeKey, pending: &mut Bytes) -> Option<Bytes> {
+    pub(in crate::object) fn next(
+        &mut self,
+        cipher: &LessSafeKey,
+        pending: &mut Bytes,
+    ) -> Option<Bytes> {
         let length = self.packages.package_bytes(self.number);
         let nonce = with_number(self.first_nonce, self.number);
         if self.package.is_empty() {

@@ -1,5 +1,5 @@
-//! The bytes of an object on their way out: payload by payload, kept on the drives meanwhile, and decrypted where they
-//! are encrypted.
+//! The bytes of an object on their way out: payload by payload, kept on the drives meanwhile, or from its tier; and
+//! decrypted where they are encrypted.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,10 +15,13 @@ use futures_util::future::{Either, join};
 
 use crate::object::api::{Body, Span};
 use crate::object::encryption::Fault;
+use crate::object::encryption::envelope::ObjectKey;
 use crate::object::encryption::packages::{Packages, Unpacking};
 use crate::object::error::{Error, Result};
 use crate::object::payload::read::{PayloadReader, Turn};
 use crate::object::store::Store;
+use crate::object::tier::fetching::Fetching;
+use crate::object::tier::stub::Stub;
 
 /// Drives that keep payloads for a reader are told so again after this.
 const KEEP_AGAIN: Duration = KEPT_FOR.checked_div(3).expect("three is not zero");
@@ -29,14 +32,16 @@ const KEEP_AGAIN: Duration = KEPT_FOR.checked_div(3).expect("three is not zero")
 pub struct ObjectBody<M: Mailbox, R: Runtime> {
     store: Store<M, R>,
     key: Key,
-    pub(super) bytes: Option<Bytes>,
+    bytes: Option<Bytes>,
     current: Option<PayloadReader<M, R>>,
-    pub(super) later: VecDeque<(Layout, Span)>,
+    later: VecDeque<(Layout, Span)>,
     /// When drives were told last to keep what is still to come. `None`: nothing was read yet.
     kept: Option<Moment>,
     turn: Turn,
     /// Where what is read is encrypted.
-    pub(super) unpacking: Option<Box<Unpacking>>,
+    unpacking: Option<Box<Unpacking>>,
+    /// Where it is on a tier.
+    fetching: Option<Box<Fetching>>,
 }
 
 impl<M: Mailbox, R: Runtime> ObjectBody<M, R> {
@@ -68,25 +73,87 @@ impl<M: Mailbox, R: Runtime> ObjectBody<M, R> {
             kept: None,
             turn: Turn::default(),
             unpacking: None,
+            fetching: None,
         }
     }
 
-    /// Has it read what a payload holds of `span`, which begins at byte `start` of the object. Answers how many bytes of
-    /// the object it holds in all.
-    pub(super) fn add(&mut self, layout: Layout, start: u64, span: Span) -> Result<u64> {
-        let packages = self.unpacking.as_ref().map(|_| Packages::of(&layout).ok_or(Fault::Altered));
+    pub(super) fn decrypt_with(&mut self, key: ObjectKey) {
+        self.unpacking = Some(Box::new(Unpacking::new(key.cipher)));
+    }
+
+    /// These bytes of a payload that came along with its record.
+    pub(super) fn at_hand(self, copy: &Bytes, span: Span) -> Self {
+        Self { bytes: Some(copy.slice(span.start as usize..span.end as usize)), ..self }
+    }
+
+    /// Bytes `span` of an object of `size` that has these payloads.
+    pub(super) fn on_drives(
+        mut self,
+        payloads: Vec<Layout>,
+        copy: Option<Bytes>,
+        size: u64,
+        span: Span,
+    ) -> Result<Self> {
+        let mut start = 0;
+        for layout in payloads {
+            match (self.select((layout.part, layout.bytes), &mut start, span)?, &copy) {
+                (Some(stored), Some(copy)) => self = self.at_hand(copy, stored),
+                (Some(stored), None) => self.later.push_back((layout, stored)),
+                (None, _) => {}
+            }
+        }
+        self.holding(start, size)
+    }
+
+    /// As [`Self::on_drives`], of payloads that follow each other on a tier. Where they begin matters only to who decrypts.
+    pub(super) async fn on_tier(mut self, stub: Stub, size: u64, span: Span) -> Result<Self> {
+        let mut payloads = vec![(stub.part, stub.payload_bytes)];
+        if self.unpacking.is_some()
+            && let Some(manifest) = self.store.manifest_on_tier(&stub).await?
+        {
+            payloads = manifest.payloads.iter().map(|layout| (layout.part, layout.bytes)).collect();
+        }
+        let (mut start, mut before, mut all) = (0, 0, None::<Span>);
+        for (part, bytes) in payloads {
+            if let Some(stored) = self.select((part, bytes), &mut start, span)? {
+                let first = all.map_or(before + stored.start, |all| all.start);
+                all = Some(Span { start: first, end: before + stored.end });
+            }
+            before += bytes;
+        }
+        self.fetching = all.map(|span| Box::new(Fetching::new(stub, span)));
+        self.holding(start, size)
+    }
+
+    /// What is to be read of the next payload, by its part number and length, for `span` of the object. It begins at
+    /// byte `start` of that, which is moved to its end.
+    fn select(
+        &mut self,
+        (part, bytes): (u16, u64),
+        start: &mut u64,
+        span: Span,
+    ) -> Result<Option<Span>> {
+        let packages =
+            self.unpacking.as_ref().map(|_| Packages::of(part, bytes).ok_or(Fault::Altered));
         let packages = packages.transpose()?;
-        let bytes = packages.map_or(layout.bytes, |packages| packages.plain_bytes);
-        let (from, to) = (span.start.max(start), span.end.min(start + bytes));
-        if from < to {
-            let within = Span { start: from - start, end: to - start };
-            let stored = match self.unpacking.as_mut().zip(packages) {
+        let begins = *start;
+        *start += packages.map_or(bytes, |packages| packages.plain_bytes);
+        let (from, to) = (span.start.max(begins), span.end.min(*start));
+        Ok((from < to).then(|| {
+            let within = Span { start: from - begins, end: to - begins };
+            match self.unpacking.as_mut().zip(packages) {
                 Some((unpacking, packages)) => unpacking.expect(packages, within),
                 None => within,
-            };
-            self.later.push_back((layout, stored));
+            }
+        }))
+    }
+
+    fn holding(self, bytes: u64, size: u64) -> Result<Self> {
+        if self.unpacking.is_some() && bytes != size {
+            Err(Fault::Altered.into())
+        } else {
+            Ok(self)
         }
-        Ok(bytes)
     }
 
     /// Has drives keep what is still to come. Whether it is there.
@@ -110,10 +177,15 @@ impl<M: Mailbox, R: Runtime> ObjectBody<M, R> {
         }
     }
 
-    /// The next bytes as they are on the drives.
+    /// The next bytes of payloads.
     async fn next_stored(&mut self) -> Result<Option<Bytes>> {
         if let Some(bytes) = self.bytes.take().filter(|bytes| !bytes.is_empty()) {
             return Ok(Some(bytes));
+        }
+        if let Some(fetching) = &mut self.fetching {
+            let bytes = Box::pin(fetching.next(&self.store, &self.turn)).await;
+            self.turn.has_begun = true;
+            return bytes;
         }
         self.keep_again();
         loop {

@@ -82,7 +82,11 @@ pub(in crate::object) struct Turn {
 }
 
 impl Turn {
-    async fn wait(&self, bytes: u64, clock: &impl Clock) -> Result<Option<Permit>> {
+    pub(in crate::object) async fn wait(
+        &self,
+        bytes: u64,
+        clock: &impl Clock,
+    ) -> Result<Option<Permit>> {
         let Some(admission) = &self.admission else { return Ok(None) };
         match self.has_begun {
             true => Ok(Some(admission.admit_at_last(bytes).await)),

@@ -87,7 +87,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         let wanted = self.wanted(names.encryption.as_ref().map(DefaultEncryption::asked));
         let envelope = self.new_key(names.place.set, wanted).await?.map(|key| key.envelope);
-        let annex = enveloped(Annex { protection, given_id: new.original, ..Annex::default() }, envelope.as_ref());
+        let annex = enveloped(
+            Annex { protection, given_id: new.original, ..Annex::default() },
+            envelope.as_ref(),
+        );
         store.admit_annex(names.place.set, &annex, names.versioning)?;
         let upload =
             Upload { state: State::Open, class, checksum, attributes, protection, envelope };

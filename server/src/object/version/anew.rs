@@ -35,6 +35,21 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         self.describe_any_anew(key, (keeps_versions, false), name, |fields, _| change(fields)).await
     }
 
+    /// As [`Self::describe_anew`], while the version has the record of that operation. Otherwise it fails as a condition does.
+    pub(in crate::object) async fn describe_from(
+        &self,
+        key: &Key,
+        name: VersionName,
+        operation: OperationId,
+        change: impl Fn(&mut Fields),
+    ) -> Result<()> {
+        let change = |fields: &mut Fields, former: &Record| {
+            change(fields);
+            if former.operation() == operation { Ok(()) } else { Err(Error::PreconditionFailed) }
+        };
+        self.describe_any_anew(key, (false, false), Some(name), change).await.map(drop)
+    }
+
     /// As [`Self::describe_anew`], of a delete marker too for who `takes_markers`. `change` is shown the record that
     /// it follows.
     pub(in crate::object) async fn describe_any_anew(

@@ -28,6 +28,7 @@ use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
 use crate::object::list::Range;
 use crate::object::store::Store;
+use crate::object::tier::stub::tier_of;
 
 /// A version of a key as it was read.
 #[derive(Clone, Debug)]
@@ -288,7 +289,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     /// Whether the object that `record` describes, first decided in `slot` of `key`, is there, whatever was
-    /// said of it anew since: as the head or in its archive.
+    /// said of it anew since: as the head or in its archive, and not on a tier.
     pub(in crate::object) async fn is_there(
         &self,
         set: SetIndex,
@@ -297,12 +298,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         record: &Record,
     ) -> Result<bool> {
         let read = self.read_key(set, key).await?;
-        if read.live().is_some_and(|live| live.version() == record.version()) {
+        let is_it =
+            |now: &Record| now.version() == record.version() && tier_of(&now.annex()).is_none();
+        if read.live().is_some_and(is_it) {
             return Ok(true);
         }
         let name = Which::of(slot, record).name(record);
         let named = self.version_named(set, key, &read, name, false).await?;
-        Ok(named.is_some_and(|named| named.record.version() == record.version()))
+        Ok(named.is_some_and(|named| is_it(&named.record)))
     }
 
     /// Whatever has to be before a version may be proposed after the head that was `read`, with the lineage

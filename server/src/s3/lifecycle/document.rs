@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
-use crate::lifecycle::{Expiration, Filter, Noncurrent, Rule, Rules};
+use crate::lifecycle::{
+    Expiration, Filter, Noncurrent, NoncurrentTransition, Rule, Rules, Transition, When,
+};
 use crate::object::DAY_MS;
 use crate::s3::date;
 use crate::s3::error::{Code, Failure};
@@ -25,8 +27,9 @@ const NONCURRENT: &str = "NoncurrentVersionExpiration";
 const NEWER: &str = "NewerNoncurrentVersions";
 const DELETED: &str = "DelMarkerExpiration";
 const UPLOADS: &str = "AbortIncompleteMultipartUpload";
-const ACTIONS: [&str; 4] = ["Expiration", NONCURRENT, DELETED, UPLOADS];
-const TRANSITIONS: [&str; 2] = ["Transition", "NoncurrentVersionTransition"];
+const NONCURRENT_TRANSITION: &str = "NoncurrentVersionTransition";
+const ACTIONS: [&str; 6] =
+    ["Expiration", NONCURRENT, DELETED, UPLOADS, "Transition", NONCURRENT_TRANSITION];
 
 fn invalid<T>(text: impl Into<String>) -> Result<T, Failure> {
     Err(Failure::new(Code::InvalidArgument, text.into()))
@@ -50,11 +53,7 @@ pub(super) fn parse(document: &[u8]) -> Result<Rules, Failure> {
 }
 
 fn rule(element: &Element) -> Result<Rule, Failure> {
-    if TRANSITIONS.iter().any(|name| element.child(name).is_some()) {
-        let reason = "There are no tiers to move objects to; leave out the transitions.";
-        return Err(Failure::told(Code::InvalidStorageClass, "Invalid storage class.", reason));
-    }
-    element.allow_only(&[["ID", "Status", "Prefix", "Filter"], ACTIONS].concat(), &[])?;
+    element.allow_only(&[&["ID", "Status", "Prefix", "Filter"][..], &ACTIONS].concat(), &[])?;
     let days_in = |action, name| element.child(action).map(|one| days(one, name)).transpose();
     let rule = Rule {
         id: element.leaf("ID")?.unwrap_or_default().to_owned(),
@@ -68,6 +67,11 @@ fn rule(element: &Element) -> Result<Rule, Failure> {
         noncurrent: element.child(NONCURRENT).map(noncurrent).transpose()?,
         deleted_days: days_in(DELETED, "Days")?,
         upload_days: days_in(UPLOADS, "DaysAfterInitiation")?,
+        transition: element.child("Transition").map(transition).transpose()?,
+        noncurrent_transition: element
+            .child(NONCURRENT_TRANSITION)
+            .map(noncurrent_transition)
+            .transpose()?,
     };
     if rule.id.len() > ID_BYTES_MAX {
         return invalid(format!("The ID of a rule has at most {ID_BYTES_MAX} bytes."));
@@ -136,18 +140,49 @@ fn expiration(element: &Element) -> Result<Expiration, Failure> {
         (Some(0), ..) => invalid("'Days' for Expiration action must be a positive integer"),
         (Some(days), None, None | Some(false), false) => Ok(Expiration::Days(days)),
         (Some(days), None, None | Some(false), true) => Ok(Expiration::AllVersionsDays(days)),
-        // Not the first of 1970, which is what programs write for a date that was never set.
-        (None, Some(text), None | Some(false), false) => match date::parse_iso(text) {
-            Some(ms) if ms > 0 && ms % DAY_MS == 0 => Ok(Expiration::DateMs(ms)),
-            _ => {
-                invalid("'Date' must be at midnight GMT, in ISO 8601 format, and after 1970-01-01.")
-            }
-        },
+        (None, Some(text), None | Some(false), false) => midnight(text).map(Expiration::DateMs),
         (None, None, Some(goes), false) => Ok(Expiration::LoneMarker(goes)),
         _ => invalid(format!(
             "Expiration has one of Days, Date and {LONE_MARKER}; {ALL_VERSIONS} needs Days."
         )),
     }
+}
+
+/// Not the first of 1970, which is what programs write for a date that was never set.
+fn midnight(text: &str) -> Result<u64, Failure> {
+    match date::parse_iso(text) {
+        Some(ms) if ms > 0 && ms % DAY_MS == 0 => Ok(ms),
+        _ => invalid("'Date' must be at midnight GMT, in ISO 8601 format, and after 1970-01-01."),
+    }
+}
+
+fn transition(element: &Element) -> Result<Transition, Failure> {
+    element.allow_only(&["Days", "Date", "StorageClass"], &[])?;
+    let when = match (value(element, "Days")?, element.leaf("Date")?) {
+        (Some(days), None) => When::Days(days),
+        // minio-go writes days of zero beside a date.
+        (None | Some(0), Some(text)) => When::DateMs(midnight(text)?),
+        _ => return invalid("Transition has either Days or a Date."),
+    };
+    Ok(Transition { when, tier: tier(element)? })
+}
+
+fn noncurrent_transition(element: &Element) -> Result<NoncurrentTransition, Failure> {
+    element.allow_only(&["NoncurrentDays", NEWER, "StorageClass"], &[])?;
+    let (days, newer) = (value(element, "NoncurrentDays")?, value(element, NEWER)?);
+    if days.or(newer).is_none() {
+        return invalid(format!("{NONCURRENT_TRANSITION} needs NoncurrentDays or {NEWER}."));
+    }
+    Ok(NoncurrentTransition {
+        days: days.unwrap_or(0),
+        newer: newer.unwrap_or(0),
+        tier: tier(element)?,
+    })
+}
+
+fn tier(transition: &Element) -> Result<String, Failure> {
+    let named = transition.leaf("StorageClass")?.map(|name| name.trim().to_owned());
+    named.ok_or_else(|| malformed("a transition without a StorageClass"))
 }
 
 fn noncurrent(element: &Element) -> Result<Noncurrent, Failure> {
@@ -202,6 +237,24 @@ fn write_rule(xml: &mut Writer, rule: &Rule) {
                     xml.number(name, count.into());
                 }
             }
+        });
+    }
+    if let Some(Transition { when, tier }) = &rule.transition {
+        xml.element("Transition", |xml| {
+            match *when {
+                When::Days(days) => xml.number("Days", days.into()),
+                When::DateMs(ms) => xml.text("Date", &date::iso(ms)),
+            }
+            xml.text("StorageClass", tier);
+        });
+    }
+    if let Some(NoncurrentTransition { days, newer, tier }) = &rule.noncurrent_transition {
+        xml.element(NONCURRENT_TRANSITION, |xml| {
+            xml.number("NoncurrentDays", (*days).into());
+            if *newer > 0 {
+                xml.number(NEWER, (*newer).into());
+            }
+            xml.text("StorageClass", tier);
         });
     }
     if let Some(days) = rule.deleted_days {

@@ -168,9 +168,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         let annex = self.annex_asked(&put.bucket, headers).await?;
         let mut body = RequestBody::new(body, watch, expected);
-        if let Some(written) = self.store().put_replica(put, annex, original, &mut body).await? {
+        let store = self.store_to_write(headers)?;
+        if let Some(written) = store.put_replica(put, annex, original, &mut body).await? {
             self.announce(request, Kind::Put, || Version::written(&written, metadata));
-            return Ok(written_answer(&written));
+            let mut answer = written_answer(&written);
+            crate::s3::encryption::tell(&mut answer, written.envelope.as_ref(), headers);
+            return Ok(answer);
         }
         let info = self.amended(request, original.id).await?;
         let mut answer = answer::empty(StatusCode::OK);

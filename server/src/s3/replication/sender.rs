@@ -18,12 +18,12 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 
 use super::figures::{Replicated, Unwritten};
-use super::remote::{Remote, Trouble};
 use super::sending::{Sending, Sent};
 use crate::identity::RemoteTarget;
 use crate::object::{Bucket, Debt, Error, Owing, Result, Subject, Sweep, VersionName};
 use crate::replication::{Rules, TargetId, Targets};
 use crate::s3::Server;
+use crate::s3::remote::{Remote, Trouble};
 
 const KEYS_IN_FLIGHT: usize = 16;
 /// Between two looks at what is pending, where the last has seen all of it.

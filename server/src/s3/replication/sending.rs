@@ -14,7 +14,6 @@ use http::{Method, StatusCode};
 use md5::{Digest, Md5};
 
 use super::receiving::{MARKER, MODIFIED, REPLICA, REQUEST, STATUS};
-use super::remote::{Call, Remote, Trouble};
 use crate::object::{Body, Bucket, Debt, Error, ObjectInfo, ObjectPart, Span, VersionName};
 use crate::outgoing::{Flow, Response};
 use crate::replication::{Rules, TargetId};
@@ -22,16 +21,18 @@ use crate::s3::attributes::{self, unquoted};
 use crate::s3::lock::words::{
     HOLD, MODE, UNTIL, hold_document, hold_name, mode_name, retention_document,
 };
+use crate::s3::remote::{Call, Remote, Trouble};
 use crate::s3::versioning::VERSION_ID;
 use crate::s3::xml::{self, Writer};
-use crate::s3::{date, encoded, tagging};
+use crate::s3::{date, encoded, encryption, tagging};
 
 /// What became of a debt to one target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Sent {
     /// With so many bytes.
     Arrived(u64),
-    /// There is nothing to send: the version is gone or lost, or is a replica that the target does not have.
+    /// There is nothing to send: the version is gone, lost or under a customer's key, or is a replica that the target does
+    /// not have.
     Void,
 }
 
@@ -50,7 +51,12 @@ fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {
 
 /// A target that encrypts may make ETags of other bytes.
 fn is_encrypted(answer: &Response) -> bool {
-    answer.headers.contains_key("x-amz-server-side-encryption")
+    answer.headers.contains_key(encryption::ALGORITHM)
+}
+
+/// What is encrypted here is so at the target, under the key that it has, or is not there.
+fn ask_for_encryption(call: &mut Call, info: &ObjectInfo) -> Result<(), Trouble> {
+    info.envelope.iter().try_for_each(|_| call.set(encryption::ALGORITHM, encryption::AES))
 }
 
 /// A store that knows nothing of replicas would make a version of its own.
@@ -68,6 +74,9 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         let store = self.remote.server.store();
         let found = match store.head_with_parts(&self.bucket.name, self.key, Some(debt.name)).await
         {
+            Ok((info, _)) if store.check_key(info.envelope.as_ref()).is_err() => {
+                return Ok(Sent::Void);
+            }
             Ok(found) => Some(found),
             Err(Error::IsMarker { .. }) => None,
             Err(Error::NoSuchVersion | Error::Lost { .. }) => return Ok(Sent::Void),
@@ -262,6 +271,7 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
     ) -> Result<Response, Trouble> {
         let mut call = self.of_replica(Method::PUT, id, "")?;
         self.describe(&mut call, info)?;
+        ask_for_encryption(&mut call, info)?;
         if info.etag.parts == 0 {
             call.set("content-md5", &BASE64.encode(info.etag.md5))?;
         }
@@ -279,6 +289,7 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
     ) -> Result<Response, Trouble> {
         let mut call = self.of_replica(Method::POST, id, "uploads=&")?;
         self.describe(&mut call, info)?;
+        ask_for_encryption(&mut call, info)?;
         let begun =
             xml::parse(&self.remote.ask(call).await?.body, "InitiateMultipartUploadResult").ok();
         let upload = begun.as_ref().and_then(|begun| begun.child_text("UploadId"));

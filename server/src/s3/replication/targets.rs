@@ -8,7 +8,6 @@ use basalt_net::mailbox::Mailbox;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::remote::{Call, Remote, Trouble};
 use crate::admin::refusal::{Reason, Refusal};
 use crate::admin::targets;
 use crate::identity::{RemoteTarget, Unchanged};
@@ -16,6 +15,7 @@ use crate::object::Bucket;
 use crate::replication::{ARN_PREFIX, TargetId, uuid};
 use crate::s3::answer::{self, Answer};
 use crate::s3::error::{Code, Failure};
+use crate::s3::remote::{Call, Remote, Trouble};
 use crate::s3::request::check_bucket_name;
 use crate::s3::target::Query;
 use crate::s3::{Server, date, xml};

@@ -10,12 +10,12 @@ use std::time::Duration;
 use basalt_engine::seam::Spawn;
 use serde_json::{Value, json};
 
-use crate::identity::WrappingKeys;
 use crate::object::testing::TestStore;
 use crate::outgoing::{self, Errand};
 use crate::s3::testing::administrator::{ROOT, Told, ask, put_sealed};
 use crate::s3::testing::world::{Response, World, refused};
 use crate::s3::testing::{ACCESS, CAROL, NOW_MS, SECRET, TestRequest};
+use crate::wrapping::WrappingKeys;
 
 const STATUS: &str = "x-amz-replication-status";
 const ENABLED: &[u8] =

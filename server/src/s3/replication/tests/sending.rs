@@ -4,7 +4,7 @@ use basalt_engine::sim::WallSkew;
 
 use super::*;
 use crate::object::testing::WALL_START_MS;
-use crate::object::{DAY_MS, Pass};
+use crate::object::{AskedEncryption, CustomerKey, DAY_MS, Pass, Put, Whole};
 use crate::s3::conformance::{begin, complete, put_part};
 use crate::s3::testing::world::{bytes, etag};
 
@@ -283,4 +283,37 @@ fn what_is_owed_waits_under_a_disabled_rule_and_ends_with_it() {
     assert_eq!(here.ask("DELETE", "/bucket?replication", &[], b"").status, 200);
     sites.pass(10);
     assert_eq!((status(here, "key").as_str(), sites.count("HEAD")), ("", 0));
+}
+
+#[test]
+fn what_is_encrypted_arrives_so_or_not_at_all() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    let master_key = |byte| WrappingKeys::new([byte; 32], Vec::new()).named("key");
+    let (asked, body) = (("x-amz-server-side-encryption", "AES256"), bytes(70_000));
+    here.store.wrap_with(master_key(1));
+    replicate(here, 1, "");
+    put(here, "whole", &[asked], &body);
+    let id = begin(here, "parts", &[asked]);
+    put_part(here, "parts", &id, 1, &body);
+    assert_eq!(complete(here, "parts", &id, &[(1, &etag(&body))]).status, 200);
+    let store = here.server().store().under(Some(AskedEncryption::Customer(CustomerKey([3; 32]))));
+    here.simulation.block_on(&here.runtime, async move {
+        let (class, metadata, tags, condition) = Default::default();
+        let (bucket, key) = ("bucket".to_owned(), "of a customer".into());
+        let put = Put { bucket, key, size: 4, class, metadata, tags, condition };
+        store.put(put, &mut Whole::new("data".into())).await.expect("all is well");
+    });
+    start_sender(here);
+    sites.pass(10);
+    assert_eq!((status(here, "whole"), status(here, "parts")), ("FAILED".into(), "FAILED".into()));
+    assert!(!versions(there).contains("<Key>"), "it has no master key");
+
+    there.store.wrap_with(master_key(2));
+    sites.pass(200);
+    for key in ["whole", "parts"] {
+        let replica = there.ask("GET", &format!("/bucket/{key}"), &[], b"");
+        assert!(replica.header(asked.0) == asked.1 && replica.body == body, "{key}");
+    }
+    assert_eq!((queued(here), versions(there).matches("<Key>").count()), (json!(0), 2));
 }

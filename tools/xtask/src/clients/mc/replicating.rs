@@ -1,5 +1,5 @@
 //! `mc replicate` between four nodes and a single one: there and back, by a user with the rights that the manual names,
-//! and across the death of the target and of the node that sends.
+//! and across the death of the target and of the node that sends. Then the single one is a tier of the four.
 
 use std::fs;
 use std::thread;
@@ -44,6 +44,7 @@ pub(crate) fn run(job: &Job<'_>, fleet: &mut Fleet, checks: &mut Checks) -> Resu
     checks.check("replicate there and back", write(&mc));
     checks.check("replicate after deaths", outlast(&mc, fleet, (&launch, &mut target)));
     checks.check("replicate status, update, export, import and rm", manage(&mc));
+    checks.check("ilm tier, and what goes there", take_to_tier(&mc, &launch));
     Ok(())
 }
 
@@ -152,5 +153,30 @@ fn manage(mc: &Mc<'_>) -> Result<String> {
         mc.line(&format!("replicate rm --all --force {bucket}"))?;
     }
     mc.refusal(&["replicate", "status", HERE])?;
+    Ok(String::new())
+}
+
+fn take_to_tier(mc: &Mc<'_>, there: &Launch) -> Result<String> {
+    let (keys, endpoint) = (&there.credentials, there.endpoint());
+    mc.line("mb here/warm there/cold")?;
+    let place = format!("--endpoint {endpoint} --bucket cold --prefix moved/");
+    let who = format!("--access-key {} --secret-key {}", keys.access, keys.secret);
+    mc.line(&format!("ilm tier add minio here COLD {place} {who}"))?;
+    mc.says("ilm tier ls here", "COLD")?;
+    mc.line("ilm tier check here COLD")?;
+    mc.line(&format!("ilm tier update here COLD {who}"))?;
+    let [up, down] = mc.job.up_and_down(17 << 20)?;
+    mc.line("cp --enc-s3 here/warm up here/warm/old")?;
+    mc.line("ilm rule add --transition-days 0 --transition-tier COLD here/warm")?;
+    mc.line("admin config set here scanner speed=fastest")?;
+    wait_for("it is on the tier", || Ok(mc.line("ls here/warm")?.contains("COLD")))?;
+    mc.line("cp here/warm/old down")?;
+    tree::ensure_same_file(&up, &down)?;
+    wait_for("it is counted", || Ok(mc.line("ilm tier info here COLD")?.contains("17 MiB")))?;
+    mc.refusal(&["ilm", "tier", "rm", "here", "COLD"])?;
+    mc.line("rb --force here/warm")?;
+    wait_for("the tier is empty", || Ok(mc.line("ls --recursive there/cold")?.is_empty()))?;
+    mc.line("ilm tier rm here COLD")?;
+    mc.line("admin config reset here scanner")?;
     Ok(String::new())
 }

@@ -1,4 +1,4 @@
-//! One request to the bucket of a target: signed, sent, and its answer told apart into success and trouble.
+//! One request to the bucket of a target or a tier: signed, sent, and its answer told apart into success and trouble.
 //!
 //! Invariant: a request whose body stands still ends, however long that body is.
 
@@ -41,6 +41,7 @@ pub(super) struct Call {
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
     pub(super) flow: Option<Flow>,
+    pub(super) answer_bytes_max: usize,
 }
 
 impl Call {
@@ -50,7 +51,15 @@ impl Call {
 
     pub(super) fn of_object(method: Method, key: &Bytes, query: String) -> Self {
         let (headers, body) = (HeaderMap::new(), Bytes::new());
-        Self { method, key: key.clone(), query, headers, body, flow: None }
+        Self {
+            method,
+            key: key.clone(),
+            query,
+            headers,
+            body,
+            flow: None,
+            answer_bytes_max: ANSWER_BYTES_MAX,
+        }
     }
 
     pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), Trouble> {
@@ -178,7 +187,7 @@ impl<M: Mailbox, R: Runtime> Remote<'_, M, R> {
         let key = SigningKey::derive(target.secret.reveal(), &scope);
         hex_into(&key.sign(&signed.string_to_sign(&scope)), &mut authorization);
         call.set(AUTHORIZATION.as_str(), &authorization)?;
-        let Call { method, mut headers, body, flow, .. } = call;
+        let Call { method, mut headers, body, flow, answer_bytes_max, .. } = call;
         let writes = matches!(method, Method::PUT | Method::POST);
         if writes {
             headers
@@ -186,9 +195,9 @@ impl<M: Mailbox, R: Runtime> Remote<'_, M, R> {
         }
         let patience = match flow {
             Some(_) => BODY_PATIENCE,
-            None if writes => LONG_PATIENCE,
+            None if writes || answer_bytes_max > ANSWER_BYTES_MAX => LONG_PATIENCE,
             None => PATIENCE,
         };
-        Ok(Errand { method, to, headers, body, flow, answer_bytes_max: ANSWER_BYTES_MAX, patience })
+        Ok(Errand { method, to, headers, body, flow, answer_bytes_max, patience })
     }
 }

@@ -1,0 +1,86 @@
+//! Reading what is on a tier: of each parcel the packages that are needed, each verified.
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use bytes::{Bytes, BytesMut};
+
+use super::Trip;
+use super::stub::Stub;
+use crate::object::api::Span;
+use crate::object::encryption::packages::Unpacking;
+use crate::object::error::{Error, Result};
+use crate::object::payload::admission::Permit;
+use crate::object::payload::manifest::{self, Manifest};
+use crate::object::payload::read::Turn;
+use crate::object::store::Store;
+
+/// Reads bytes of a version's payloads, as they were stored.
+pub(in crate::object) struct Fetching {
+    stub: Stub,
+    unpacking: Unpacking,
+    /// What is still to be asked for, in bytes of all parcels.
+    ahead: Span,
+    /// Of what came last.
+    room: Option<Permit>,
+}
+
+impl Fetching {
+    pub(in crate::object) fn new(stub: Stub, span: Span) -> Self {
+        let mut unpacking = Unpacking::new(stub.cipher());
+        let ahead = unpacking.expect(stub.packages(), span);
+        Self { stub, unpacking, ahead, room: None }
+    }
+
+    /// The next bytes; `None` at the end.
+    pub(in crate::object) async fn next<M: Mailbox, R: Runtime>(
+        &mut self,
+        store: &Store<M, R>,
+        turn: &Turn,
+    ) -> Result<Option<Bytes>> {
+        let (stub, parcel_bytes) = (&self.stub, self.stub.parcel_bytes());
+        loop {
+            if let Some(bytes) = self.unpacking.next().map_err(|_| altered(stub))? {
+                return Ok(Some(bytes));
+            }
+            self.room = None;
+            if self.ahead.start == self.ahead.end {
+                return Ok(None);
+            }
+            let (number, start) =
+                (self.ahead.start / parcel_bytes, self.ahead.start % parcel_bytes);
+            let length = (self.ahead.end - self.ahead.start).min(parcel_bytes - start);
+            self.room = turn.wait(length, store.runtime()).await?;
+            let name = stub.parcel_name(store.deployment(), number);
+            let span = Span { start, end: start + length };
+            let bytes = store.trip(&stub.tier, Trip::Fetch { name, span }).await?;
+            if bytes.len() as u64 != length {
+                return Err(altered(stub));
+            }
+            self.unpacking.push(bytes);
+            self.ahead.start += length;
+        }
+    }
+}
+
+fn altered(stub: &Stub) -> Error {
+    let reason = format!("it gives back other bytes than it was given, in {:032x}.*", stub.id.0);
+    Error::Tier { tier: stub.tier.clone(), reason }
+}
+
+impl<M: Mailbox, R: Runtime> Store<M, R> {
+    /// `None` where there was one payload.
+    pub(in crate::object) async fn manifest_on_tier(
+        &self,
+        stub: &Stub,
+    ) -> Result<Option<Manifest>> {
+        if stub.manifest_bytes == 0 {
+            return Ok(None);
+        }
+        let span = Span { start: stub.payload_bytes, end: stub.packages().plain_bytes };
+        let (mut fetching, mut whole) = (Fetching::new(stub.clone(), span), BytesMut::new());
+        while let Some(bytes) = fetching.next(self, &Turn::default()).await? {
+            whole.extend_from_slice(&bytes);
+        }
+        manifest::decode(&whole.freeze()).map(Some).ok_or_else(|| altered(stub))
+    }
+}

@@ -1,0 +1,169 @@
+//! A version's way to a tier, from top to bottom: the receipt, the parcels, a look at the last one, the record with the stub.
+//! It may stop anywhere, and several may be under way at once.
+
+use basalt_engine::record::{Fields, Layout, PayloadForm};
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::{Key, Keyspace};
+use basalt_net::mailbox::Mailbox;
+use bytes::{Bytes, BytesMut};
+use md5::{Digest, Md5};
+
+use super::Trip;
+use super::fetching::Fetching;
+use super::receipt::{self, Receipt};
+use super::stub::Stub;
+use crate::lifecycle::Leaving;
+use crate::object::api::{Bucket, Span};
+use crate::object::encryption::envelope_of;
+use crate::object::encryption::packages::Packing;
+use crate::object::error::{Error, Result};
+use crate::object::home::Home;
+use crate::object::payload::admission::Permit;
+use crate::object::payload::manifest;
+use crate::object::payload::read::{PayloadReader, Turn};
+use crate::object::store::{Known, Store};
+use crate::wrapping::random;
+
+/// 8 MiB: one is in memory, so that the tier can check its MD5.
+const PARCEL_PACKAGES: u16 = 128;
+
+impl<M: Mailbox, R: Runtime> Store<M, R> {
+    /// Fails as a condition does where the version has another record by now. `is_wanted` is asked before the drives
+    /// let go of anything.
+    pub(in crate::object) async fn transition(
+        &self,
+        bucket: &Bucket,
+        leaving: &Leaving,
+        is_wanted: impl AsyncFnOnce() -> Result<()>,
+    ) -> Result<()> {
+        self.transition_in(PARCEL_PACKAGES, bucket, leaving, is_wanted).await
+    }
+
+    pub(super) async fn transition_in(
+        &self,
+        parcel_packages: u16,
+        bucket: &Bucket,
+        leaving: &Leaving,
+        is_wanted: impl AsyncFnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let Leaving { key, name: version, operation, tier } = leaving;
+        let object =
+            self.object_in(&bucket.name, Known::of(bucket), key, Some(*version), false).await?;
+        let record = &object.record;
+        if record.operation() != *operation || record.form() == PayloadForm::None {
+            return Err(Error::PreconditionFailed);
+        }
+        // What this release cannot read it would not know how to give back.
+        envelope_of(&record.annex())?;
+        let (payloads, table) = match record.form() {
+            PayloadForm::Manifest => {
+                let manifest = self.whole_manifest(&object.key, &record.payload(0)).await?;
+                (manifest.payloads, manifest.parts)
+            }
+            _ => (record.payloads().collect(), Bytes::new()),
+        };
+        let manifest =
+            if payloads.len() > 1 { manifest::encode(&payloads, &table) } else { Bytes::new() };
+        let stub = Stub {
+            tier: tier.clone(),
+            id: *operation,
+            key: random(),
+            payload_bytes: payloads.iter().map(|layout| layout.bytes).sum(),
+            manifest_bytes: u32::try_from(manifest.len()).expect("at most ten thousand parts"),
+            part: payloads[0].part,
+            parcel_packages,
+        };
+        let (incarnation, name) = (bucket.incarnation, bucket.name.clone());
+        let receipt =
+            Receipt { stub, incarnation, bucket: name, version: *version, key: key.clone() };
+        let stub = self.stub_by_receipt(receipt).await?;
+
+        self.send(&stub, &object.key, payloads, manifest).await?;
+        let end = stub.packages().plain_bytes;
+        Fetching::new(stub.clone(), Span { start: end - 1, end })
+            .next(self, &Turn::default())
+            .await?;
+        is_wanted().await?;
+
+        let stored = Key::new(Keyspace::Objects, incarnation, key);
+        let leave = async |home: Home<M, R>| {
+            home.require_upgraded(home.place.set, "a transition")?;
+            home.describe_from(&stored, *version, *operation, |fields: &mut Fields| {
+                (fields.form, fields.payloads) = (PayloadForm::None, Vec::new());
+                fields.annex = stub.in_annex(fields.annex.clone());
+            })
+            .await
+        };
+        self.at_home_to_write(&bucket.name, key, leave).await
+    }
+
+    /// That of the receipt which is there, or of this one once it is.
+    async fn stub_by_receipt(&self, receipt: Receipt) -> Result<Stub> {
+        let before =
+            self.value_to_change(&receipt::name_of(&receipt.stub.tier, receipt.stub.id)).await?;
+        match before.bytes.clone() {
+            Some(there) => Ok(Receipt::decode(there).ok_or(Error::Conflict)?.stub),
+            None => self.change_value(before, Some(receipt.encode())).await.map(|()| receipt.stub),
+        }
+    }
+
+    async fn send(
+        &self,
+        stub: &Stub,
+        key: &Key,
+        payloads: Vec<Layout>,
+        manifest: Bytes,
+    ) -> Result<()> {
+        let packing = Packing::repeatable(stub.packages());
+        let mut parcels = Parcels { store: self, stub, packing, number: 0, parcel: None };
+        for layout in payloads {
+            let span = Span { start: 0, end: layout.bytes };
+            let mut reader =
+                PayloadReader::new(self.clone(), key.clone(), layout, span, Turn::default());
+            while let Some(bytes) = reader.next().await? {
+                parcels.add(bytes).await?;
+            }
+        }
+        parcels.add(manifest).await?;
+        assert_eq!(parcels.number, stub.parcels(), "the tier has all of them");
+        Ok(())
+    }
+}
+
+/// Makes the parcels of a stub, and sends each when it is full.
+struct Parcels<'a, M: Mailbox, R: Runtime> {
+    store: &'a Store<M, R>,
+    stub: &'a Stub,
+    packing: Packing,
+    number: u64,
+    parcel: Option<(BytesMut, Md5, Permit)>,
+}
+
+impl<M: Mailbox, R: Runtime> Parcels<'_, M, R> {
+    async fn add(&mut self, mut bytes: Bytes) -> Result<()> {
+        let (store, stub, cipher) = (self.store, self.stub, self.stub.cipher());
+        while !bytes.is_empty() {
+            let Some(package) = self.packing.next(&cipher, &mut bytes) else { break };
+            let length =
+                stub.parcel_bytes().min(stub.stored_bytes() - self.number * stub.parcel_bytes());
+            let (mut parcel, mut md5, room) = match self.parcel.take() {
+                Some(begun) => begun,
+                None => {
+                    let room = store.gathering().admit_at_last(length).await;
+                    (BytesMut::with_capacity(length as usize), Md5::new(), room)
+                }
+            };
+            md5.update(&package);
+            parcel.extend_from_slice(&package);
+            if (parcel.len() as u64) < length {
+                self.parcel = Some((parcel, md5, room));
+                continue;
+            }
+            let name = stub.parcel_name(store.deployment(), self.number);
+            let send = Trip::Send { name, bytes: parcel.freeze(), md5: md5.finalize().into() };
+            store.trip(&stub.tier, send).await?;
+            self.number += 1;
+        }
+        Ok(())
+    }
+}

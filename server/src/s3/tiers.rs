@@ -1,0 +1,236 @@
+//! Tiers: added, told of and removed, and the requests that a trip to one is. They are kept as identities are, so their
+//! secrets are sealed as those of users.
+//!
+//! Invariants: no answer has a secret. A tier is added, or gets other credentials, only if it passes its check. Where it
+//! leads never changes, and it stays while a version needs it, unless the operator insists.
+
+use std::rc::Rc;
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http::{Method, StatusCode};
+use md5::{Digest, Md5};
+use serde_json::Value;
+
+use super::Server;
+use super::answer::{self, Answer};
+use super::error::{Code, Failure};
+use super::remote::{Call, Remote, Trouble};
+use super::request::check_bucket_name;
+use super::target::Query;
+use crate::admin::refusal::{Reason, Refusal};
+use crate::admin::tiers;
+use crate::identity::{Tier, Unchanged};
+use crate::lifecycle::Rules;
+use crate::object::{Carrier, Span, Trip};
+
+const PROBE: &[u8] = b"This is written to check a tier, and can be removed.";
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    pub(super) async fn manage_tiers(
+        &self,
+        call: tiers::Call<'_>,
+        query: &Query,
+        body: &[u8],
+    ) -> Result<Answer<M, R>, Failure> {
+        match call {
+            tiers::Call::List => {
+                let all = self.identities().list::<Tier>().await?;
+                let told: Value = all.iter().map(|(name, tier)| tiers::told(name, tier)).collect();
+                return Ok(answer::json(told.to_string()));
+            }
+            tiers::Call::Usage => {
+                let (all, usage) =
+                    (self.identities().list::<Tier>().await?, self.store().tier_usage().await?);
+                let of = |name: &String| usage.get(name).copied().unwrap_or_default();
+                let told: Value = all
+                    .iter()
+                    .map(|(name, tier)| tiers::told_usage(name, tier, of(name)))
+                    .collect();
+                return Ok(answer::json(told.to_string()));
+            }
+            tiers::Call::Add => self.add_tier(tiers::parse(body)?).await?,
+            tiers::Call::Update(name) => {
+                let ((access_key, secret), former) =
+                    (tiers::parse_credentials(body)?, self.tier(name).await?);
+                let tier = Tier { access_key, secret, ..former.clone() };
+                self.check_tier(&tier).await.map_err(refusal)?;
+                self.exchange_tier(name, Some(&former), Some(&tier)).await?;
+            }
+            tiers::Call::Check(name) => {
+                self.check_tier(&self.tier(name).await?).await.map_err(refusal)?
+            }
+            tiers::Call::Remove(name) => {
+                self.remove_tier(name, query.get("force") == Some("true")).await?
+            }
+        }
+        Ok(answer::empty(StatusCode::NO_CONTENT))
+    }
+
+    async fn tier(&self, name: &str) -> Result<Tier, Failure> {
+        Ok(self.identities().read(name).await?.ok_or(Refusal::from(Reason::TierMissing))?)
+    }
+
+    async fn add_tier(&self, (name, mut tier): (String, Tier)) -> Result<(), Failure> {
+        self.store().require_all_upgraded("a tier")?;
+        check_bucket_name(&tier.bucket)?;
+        if self.identities().read::<Tier>(&name).await?.is_some() {
+            return Err(Refusal::from(Reason::TierExists).into());
+        }
+        match self.check_tier(&tier).await {
+            Err(trouble) if tier.region.is_empty() && !trouble.region.is_empty() => {
+                tier.region = trouble.region;
+                self.check_tier(&tier).await
+            }
+            checked => checked,
+        }
+        .map_err(refusal)?;
+        self.exchange_tier(&name, None, Some(&tier)).await
+    }
+
+    async fn remove_tier(&self, name: &str, is_forced: bool) -> Result<(), Failure> {
+        let Some(tier) = self.identities().read::<Tier>(name).await? else { return Ok(()) };
+        let check = async || match !is_forced && self.store().needs_tier(name).await? {
+            true => Err(Failure::from(Refusal::from(Reason::TierNeeded))),
+            false => Ok(()),
+        };
+        check().await?;
+        self.exchange_tier(name, Some(&tier), None).await?;
+        // A transition that has found the tier had left its receipt before.
+        if let Err(failure) = check().await {
+            self.exchange_tier(name, None, Some(&tier)).await?;
+            return Err(failure);
+        }
+        Ok(())
+    }
+
+    async fn exchange_tier(
+        &self,
+        name: &str,
+        from: Option<&Tier>,
+        to: Option<&Tier>,
+    ) -> Result<(), Failure> {
+        let change = |there: Option<Tier>| match (there.as_ref() == from, from) {
+            (true, _) => Ok(to.cloned()),
+            (false, None) => Err(Refusal::from(Reason::TierExists).into()),
+            (false, Some(_)) => Err(Failure::of(Code::OperationAborted)),
+        };
+        self.identities().change(name, change).await.map_err(|unchanged| match unchanged {
+            Unchanged::Failed(error) => error.into(),
+            Unchanged::Refused(failure) => failure,
+        })
+    }
+
+    /// Fails unless each is there that the rules name.
+    pub(super) async fn check_tiers_of(&self, rules: &Rules) -> Result<(), Failure> {
+        let mut named = rules.0.iter().flat_map(|rule| rule.tiers()).peekable();
+        if named.peek().is_none() {
+            return Ok(());
+        }
+        let all = self.identities().list::<Tier>().await?;
+        let Some(name) = named.find(|name| all.iter().all(|(there, _)| there != name)) else {
+            return Ok(());
+        };
+        let reason = format!("There is no tier {name}; add it with `mc ilm tier add` first.");
+        Err(Failure::told(Code::InvalidStorageClass, "Invalid storage class.", reason))
+    }
+
+    /// The store has it, and the server has the store.
+    pub(super) fn carrier(&self) -> Carrier {
+        let inner = Rc::downgrade(&self.inner);
+        Rc::new(move |name, trip| {
+            let server = inner.upgrade().map(|inner| Self { inner });
+            let carry = async move {
+                let server = server.ok_or("the node is stopping")?;
+                let tier = server
+                    .identities()
+                    .read::<Tier>(&name)
+                    .await
+                    .map_err(|error| error.to_string())?;
+                let tier = tier.ok_or("there is none of that name; add it again as it was")?;
+                let made = match trip {
+                    Trip::Check => server.check_tier(&tier).await.map(|()| Bytes::new()),
+                    Trip::Send { name, bytes, md5 } => {
+                        server.send_parcel(&tier, &name, bytes, md5).await
+                    }
+                    Trip::Fetch { name, span } => server.fetch_parcel(&tier, &name, span).await,
+                    Trip::Remove { name } => server.remove_parcel(&tier, &name).await,
+                };
+                made.map_err(|trouble| format!("{}/{}: {trouble}", tier.endpoint, tier.bucket))
+            };
+            carry.boxed_local()
+        })
+    }
+
+    async fn check_tier(&self, tier: &Tier) -> Result<(), Trouble> {
+        let name = format!("probe-{:032x}", self.inner.runtime.random_u128());
+        self.send_parcel(tier, &name, Bytes::from_static(PROBE), Md5::digest(PROBE).into()).await?;
+        let fetched =
+            self.fetch_parcel(tier, &name, Span { start: 1, end: PROBE.len() as u64 }).await;
+        let removed = self.remove_parcel(tier, &name).await;
+        match fetched? == PROBE[1..] {
+            true => removed.map(drop),
+            false => Err(Trouble::own("it gives back other bytes than it was given")),
+        }
+    }
+
+    async fn send_parcel(
+        &self,
+        tier: &Tier,
+        name: &str,
+        bytes: Bytes,
+        md5: [u8; 16],
+    ) -> Result<Bytes, Trouble> {
+        let mut call = call(Method::PUT, tier, name);
+        call.set("content-md5", &BASE64.encode(md5))?;
+        if !tier.storage_class.is_empty() {
+            call.set("x-amz-storage-class", &tier.storage_class)?;
+        }
+        call.body = bytes;
+        self.ask_tier(tier, call).await
+    }
+
+    async fn fetch_parcel(&self, tier: &Tier, name: &str, span: Span) -> Result<Bytes, Trouble> {
+        let mut call = call(Method::GET, tier, name);
+        call.set("range", &format!("bytes={}-{}", span.start, span.end - 1))?;
+        call.answer_bytes_max += (span.end - span.start) as usize;
+        self.ask_tier(tier, call).await
+    }
+
+    async fn remove_parcel(&self, tier: &Tier, name: &str) -> Result<Bytes, Trouble> {
+        match self.ask_tier(tier, call(Method::DELETE, tier, name)).await {
+            Err(trouble) if trouble.code == "NoSuchKey" => Ok(Bytes::new()),
+            removed => removed,
+        }
+    }
+
+    async fn ask_tier(&self, tier: &Tier, call: Call) -> Result<Bytes, Trouble> {
+        Ok(Remote { server: self, target: &tier.as_target() }.ask(call).await?.body)
+    }
+}
+
+fn call(method: Method, tier: &Tier, name: &str) -> Call {
+    let key = match tier.prefix.trim_matches('/') {
+        "" => name.to_owned(),
+        prefix => format!("{prefix}/{name}"),
+    };
+    Call::of_object(method, &key.into(), String::new())
+}
+
+fn refusal(trouble: Trouble) -> Refusal {
+    let reason = match trouble.code.as_str() {
+        "NoSuchBucket" => Reason::TierBucketMissing,
+        "AccessDenied" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
+            Reason::TierCredentialsInvalid
+        }
+        _ => Reason::TierInvalid,
+    };
+    Refusal::because(reason, trouble)
+}
+
+#[cfg(test)]
+mod tests;
