@@ -1,6 +1,6 @@
-//! What this server asks of others over HTTP: of those alone that an operator named, as webhooks, targets of replication and providers of
-//! identities. No redirect is followed, so nobody else is reached by their word, and no answer is read beyond
-//! what its asker takes.
+//! What this server asks of others over HTTP: of those alone that an operator named, as webhooks, targets of
+//! replication and providers of identities. No redirect is followed, so nobody else is reached by their word, and no
+//! answer is read beyond what its asker takes.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;

@@ -82,6 +82,9 @@ fn what_is_due_of_a_key() {
         (noncurrent(3, 1), "O9 o9 o9", "--B"),
         (noncurrent(3, 1), "O1 o2 o4 o5", "---B"),
         (Rule { expiration: Some(LoneMarker(true)), ..noncurrent(3, 0) }, "M4 o5", "AB"),
+        // Replicas that came after a newer version.
+        (noncurrent(3, 0), "O1 o9 o8", "---"),
+        (noncurrent(3, 0), "o9 O1 o8", "---"),
         // A listing that has missed the current version, and one that begins a key again.
         (noncurrent(3, 0), "o9 o9", "--"),
         (noncurrent(0, 1), "O9 o9 O9 o9", "----"),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use basalt_engine::seam::Spawn;
 use serde_json::{Value, json};
 
-use crate::object::testing::TestStore;
+use crate::object::testing::{TestStore, free_orphans, settle_all};
 use crate::outgoing::{self, Errand};
 use crate::s3::testing::administrator::{ROOT, Told, ask, put_sealed};
 use crate::s3::testing::world::{Response, World, refused};
@@ -89,6 +89,16 @@ impl Sites {
     fn count(&self, beginning: &str) -> usize {
         self.heard.borrow().iter().filter(|line| line.starts_with(beginning)).count()
     }
+}
+
+/// Has drives free all that nothing needs.
+fn tidy(world: &World) {
+    world.let_readers_go();
+    let store = world.store.clone();
+    world.simulation.block_on(&world.runtime, async move {
+        settle_all(&store).await;
+        free_orphans(&store).await;
+    });
 }
 
 fn start_sender(world: &World) {

@@ -3,13 +3,18 @@
 use super::*;
 use crate::s3::lock::tests::locked;
 use crate::s3::testing::ALICE;
-use crate::s3::testing::world::{etag, world};
+use crate::s3::testing::world::{etag, payloads, world};
 
 const REQUEST: (&str, &str) = ("x-minio-source-replication-request", "true");
 const MARKER: (&str, &str) = ("x-minio-source-deletemarker", "true");
 
 fn id(number: u8) -> String {
     format!("00000000-0000-4000-8000-0000000000{number:02}")
+}
+
+/// Longer than what travels with a record.
+fn body(number: u8) -> Vec<u8> {
+    vec![number; 20_000]
 }
 
 /// Of the version of that number, which was written in that minute.
@@ -27,7 +32,13 @@ fn send_as(
         if method == "POST" { "uploads&" } else { "" },
         id(number)
     );
-    world.ask_as(signer, method, &target, &headers, &[number][..usize::from(has_body)])
+    world.ask_as(
+        signer,
+        method,
+        &target,
+        &headers,
+        &if has_body { body(number) } else { Vec::new() },
+    )
 }
 
 fn send(world: &World, call: (&'static str, u8), more: &[(&str, &str)]) -> Response {
@@ -78,7 +89,7 @@ fn what_is_sent_twice_is_there_once() {
 #[test]
 fn the_latest_is_current_in_whatever_order_they_come() {
     let world = versioned(1);
-    let current = || world.ask("GET", "/bucket/key", &[], b"").body;
+    let current = || world.ask("GET", "/bucket/key", &[], b"").body[..1].to_vec();
     for number in [5, 2, 3] {
         assert_eq!(send(&world, ("PUT", number), &[]).status, 200);
         assert_eq!(current(), [5]);
@@ -93,11 +104,14 @@ fn the_latest_is_current_in_whatever_order_they_come() {
     assert_eq!(current(), [3]);
     assert_eq!(ids(&world), [1, 2, 3].map(id));
     for number in [3, 1, 2] {
+        tidy(&world);
         let version = format!("/bucket/key?versionId={}", id(number));
-        assert_eq!(world.ask("GET", &version, &[], b"").body, [number]);
+        assert!(world.ask("GET", &version, &[], b"").body == body(number), "{number}");
         assert_eq!(world.ask("DELETE", &version, &[], b"").status, 204);
     }
     assert_eq!(world.ask("DELETE", "/bucket", &[], b"").status, 204);
+    tidy(&world);
+    assert_eq!(payloads(&world), 0);
 }
 
 #[test]

@@ -35,6 +35,7 @@ fn every_way_to_write_arrives_as_it_is_here() {
         [("x-amz-meta-a", "b  c"), ("content-type", "a/b"), ("x-amz-tagging", "e=f%20g")];
     put(here, "a%20b%2B%C3%A9", &described, b"data");
     put(here, "empty", &[], b"");
+    let covered = format!("long?versionId={}", put(here, "long", &[], &bytes(200_000)));
     put(here, "long", &[], &bytes(300_000));
     put(here, "copy", &[("x-amz-copy-source", "bucket/long")], b"");
     let (id, parts) = (begin(here, "parts", &described), [bytes(70_000), bytes(9)]);
@@ -48,8 +49,9 @@ fn every_way_to_write_arrives_as_it_is_here() {
     assert_eq!(status(here, "parts"), "PENDING");
     start_sender(here);
     sites.pass(4);
+    sites.worlds.iter().for_each(tidy);
     assert_eq!(versions(there), versions(here));
-    for key in ["a%20b%2B%C3%A9", "long", "copy", "parts"] {
+    for key in ["a%20b%2B%C3%A9", "long", &covered, "copy", "parts"] {
         let [own, replica] =
             [here, there].map(|world| world.ask("GET", &format!("/bucket/{key}"), &[], b""));
         assert!(own.body == replica.body, "{key}");
@@ -59,7 +61,7 @@ fn every_way_to_write_arrives_as_it_is_here() {
         }
     }
     assert_eq!(there.ask("GET", "/bucket/parts?tagging", &[], b"").element("Value"), "f g");
-    assert_eq!((metrics(here)["replicationCount"].take(), queued(here)), (json!(5), json!(0)));
+    assert_eq!((metrics(here)["replicationCount"].take(), queued(here)), (json!(6), json!(0)));
     put(there, "own", &[("x-amz-copy-source", "bucket/long")], b"");
     assert_eq!(status(there, "own"), "", "the copy of a replica is none");
 }
