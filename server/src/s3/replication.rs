@@ -68,10 +68,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
     ) -> Result<Answer<M, R>, Failure> {
         let bucket = self.store().bucket(request.bucket()).await?;
-        if bucket.replication.is_some() {
-            self.store().set_replication(&bucket.name, None).await?;
-            self.forget_targets(&bucket.name).await;
+        if bucket.replication.is_none() {
+            return Ok(answer::empty(StatusCode::NO_CONTENT));
         }
+        self.store().set_replication(&bucket.name, None).await?;
+        self.forget_targets(&bucket.name).await;
         // MinIO's clients take S3's 204 for a failure.
         Ok(answer::empty(StatusCode::OK))
     }

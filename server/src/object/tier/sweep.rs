@@ -116,12 +116,13 @@ impl<M: Mailbox, R: Runtime> Sweep<M, R> {
             need = store.need_of(receipt).await?;
         }
         if matches!(need, Need::None) && !self.failed.contains(&stub.tier) {
+            // It stays where an attempt writes it anew from now on: that may have sent more.
+            let before = store.value_to_change(&receipt::name_of(&stub.tier, stub.id)).await?;
             let names =
                 (0..stub.parcels()).map(|number| stub.parcel_name(store.deployment(), number));
             let removals = names.map(|name| store.trip(&stub.tier, Trip::Remove { name }));
             let removals = stream::iter(removals).buffer_unordered(REMOVALS_IN_FLIGHT);
             removals.try_for_each(async |_| Ok(())).await?;
-            let before = store.value_to_change(&receipt::name_of(&stub.tier, stub.id)).await?;
             store.change_value(before, None).await?;
         }
         Ok(need)

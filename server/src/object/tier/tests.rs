@@ -160,7 +160,7 @@ impl Tested {
     /// Those that the drives have once all upkeep is done.
     async fn payloads(&self) -> usize {
         let (upkeep, set) = (self.store.for_records(), SetIndex(0));
-        Box::pin(self.store.sweep_uploads(set, Duration::ZERO)).await.unwrap();
+        Box::pin(upkeep.sweep_uploads(set, Duration::ZERO)).await.unwrap();
         self.store.runtime().sleep(2 * KEPT_FOR).await;
         Box::pin(settle_all(&upkeep)).await;
         Box::pin(upkeep.release_relocated(set, DriveSet::all(4), None)).await.unwrap();

@@ -26,6 +26,8 @@ use crate::wrapping::random;
 
 /// 8 MiB: one is in memory, so that the tier can check its MD5.
 const PARCEL_PACKAGES: u16 = 128;
+/// Times that a receipt is written again because another write came in between.
+const RACES_MAX: usize = 16;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Fails as a condition does where the version has another record by now. `is_wanted` is asked before the drives
@@ -76,14 +78,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let (incarnation, name) = (bucket.incarnation, bucket.name.clone());
         let receipt =
             Receipt { stub, incarnation, bucket: name, version: *version, key: key.clone() };
-        let stub = self.stub_by_receipt(receipt).await?;
-
-        self.send(&stub, &object.key, payloads, manifest).await?;
-        let end = stub.packages().plain_bytes;
-        Fetching::new(stub.clone(), Span { start: end - 1, end })
-            .next(self, &Turn::default())
-            .await?;
-        is_wanted().await?;
+        let stub = self.leave_receipt(&receipt).await?;
 
         let stored = Key::new(Keyspace::Objects, incarnation, key);
         let leave = async |home: Home<M, R>| {
@@ -94,17 +89,35 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             })
             .await
         };
-        self.at_home_to_write(&bucket.name, key, leave).await
+        let attempt = async {
+            self.send(&stub, &object.key, payloads, manifest).await?;
+            let end = stub.packages().plain_bytes;
+            let mut last = Fetching::new(stub.clone(), Span { start: end - 1, end });
+            last.next(self, &Turn::default()).await?;
+            is_wanted().await?;
+            self.at_home_to_write(&bucket.name, key, leave).await
+        };
+        let outcome = attempt.await;
+        if outcome.is_err() {
+            // A sweep may have gone by it while parcels were still on their way.
+            self.leave_receipt(&receipt).await?;
+        }
+        outcome
     }
 
-    /// That of the receipt which is there, or of this one once it is.
-    async fn stub_by_receipt(&self, receipt: Receipt) -> Result<Stub> {
-        let before =
-            self.value_to_change(&receipt::name_of(&receipt.stub.tier, receipt.stub.id)).await?;
-        match before.bytes.clone() {
-            Some(there) => Ok(Receipt::decode(there).ok_or(Error::Conflict)?.stub),
-            None => self.change_value(before, Some(receipt.encode())).await.map(|()| receipt.stub),
+    /// Writes the one that is there anew, or this one where there is none. Answers the stub of that.
+    async fn leave_receipt(&self, receipt: &Receipt) -> Result<Stub> {
+        let name = receipt::name_of(&receipt.stub.tier, receipt.stub.id);
+        for _ in 0..RACES_MAX {
+            let before = self.value_to_change(&name).await?;
+            let bytes = before.bytes.clone().unwrap_or_else(|| receipt.encode());
+            let Some(Receipt { stub, .. }) = Receipt::decode(bytes.clone()) else { break };
+            match self.change_value(before, Some(bytes)).await {
+                Err(Error::Conflict) => {}
+                written => return written.map(|()| stub),
+            }
         }
+        Err(Error::Busy)
     }
 
     async fn send(

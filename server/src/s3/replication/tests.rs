@@ -279,6 +279,7 @@ fn a_bucket_with_rules_keeps_its_versions() {
     let forced = here.ask("DELETE", "/bucket", &[("x-minio-force-delete", "true")], b"");
     refused(&forced, 405, "MethodNotAllowed");
     assert_eq!(here.ask("DELETE", "/bucket?replication", &[], b"").status, 200);
+    assert_eq!(here.ask("DELETE", "/bucket?replication", &[], b"").status, 204, "there are none");
     assert_eq!(here.ask("PUT", "/bucket?versioning", &[], suspended).status, 200);
     refused(&set_rules(here, &rules), 409, "InvalidBucketState");
 }
