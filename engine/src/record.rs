@@ -165,19 +165,29 @@ pub struct Record(Bytes);
 #[error("malformed record: {0}")]
 pub struct Malformed(pub &'static str);
 
+impl Fields {
+    /// Whether a record can say all that.
+    pub fn fit(&self) -> bool {
+        self.bytes_before_annex() <= bytes_max(self.kind as u8)
+    }
+
+    fn bytes_before_annex(&self) -> usize {
+        HEADER_BYTES
+            + self.lineage.and_then(|lineage| lineage.origin).map_or(0, |_| ORIGIN_BYTES)
+            + self.payloads.len() * PAYLOAD_BYTES
+            + self.checksums.len()
+            + self.metadata.len()
+    }
+}
+
 impl Record {
     pub fn encode(fields: &Fields) -> Self {
         assert!(fields.payloads.len() <= PAYLOADS_INLINE_MAX);
         let origin = fields.lineage.and_then(|lineage| lineage.origin);
         let lineage = fields.lineage.map_or(0, Lineage::flags);
         let (annex, tail) = (fields.annex.header(), fields.annex.tail());
-        let total = HEADER_BYTES
-            + origin.map_or(0, |_| ORIGIN_BYTES)
-            + fields.payloads.len() * PAYLOAD_BYTES
-            + fields.checksums.len()
-            + fields.metadata.len()
-            + tail.len();
-        assert!(total - tail.len() <= bytes_max(fields.kind as u8), "a record of {total} bytes");
+        let total = fields.bytes_before_annex() + tail.len();
+        assert!(fields.fit(), "a record of {total} bytes");
         let mut out = BytesMut::with_capacity(total);
         out.put_u8(format_of(lineage, annex));
         out.put_u8(fields.kind as u8);

@@ -80,7 +80,7 @@ impl Sealing {
 /// What is not understood is told and stops no start: the first release started with any value.
 fn encrypts_all(environment: &Environment, has_key: bool, warnings: &mut Vec<String>) -> bool {
     let Some(variable) = environment.get("KMS_AUTO_ENCRYPTION") else { return false };
-    let why = match variable.value {
+    let why = match variable.value.to_ascii_lowercase().as_str() {
         "off" | "false" | "0" => return false,
         "on" | "true" | "1" if has_key => return true,
         "on" | "true" | "1" => "needs a master key in MINIO_KMS_SECRET_KEY",

@@ -377,6 +377,10 @@ pub struct VersionListing {
 }
 
 #[derive(Clone, Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most entries are versions, and none is to cost an allocation"
+)]
 pub enum ListedVersion {
     Version {
         object: ListedObject,

@@ -218,6 +218,10 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             } else {
                 self.end_archived(self.place.set, key, &version, check).await?;
             }
+            // The one that has come last may be a replica that is older than another.
+            if is_current && read.head().is_some_and(|(_, head)| has_given_ids(head)) {
+                Box::pin(self.reorder(key)).await?;
+            }
             // The version is gone; what follows only spares others a look.
             let buried = match self.read_key(self.place.set, key).await {
                 Ok(now) => self.bury(self.place.set, key, &now).await,

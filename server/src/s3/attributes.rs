@@ -24,13 +24,15 @@ pub(super) const CONTENT_HEADERS: [&str; 6] = [
 const USER_METADATA_BYTES_MAX: usize = 2048;
 /// Everything that is kept, names and values together: it rests in the object's record.
 const METADATA_BYTES_MAX: usize = 8 << 10;
+/// The same with the four bytes that each pair takes there: beside tags, parts and the tab of replication no more fits.
+const STORED_BYTES_MAX: usize = METADATA_BYTES_MAX + 256;
 const USER_PREFIX: &str = "x-amz-meta-";
 /// Where a website would send who asks for the object. Nothing here follows it; it is kept and sent.
 const REDIRECT: &str = "x-amz-website-redirect-location";
 
 pub(super) fn metadata(headers: &HeaderMap) -> Result<Metadata, Failure> {
     let mut metadata = Metadata::new();
-    let (mut user_bytes, mut bytes) = (0, 0);
+    let mut user_bytes = 0;
     for name in headers.keys() {
         let name_text = name.as_str();
         let is_user = name_text.starts_with(USER_PREFIX);
@@ -50,13 +52,9 @@ pub(super) fn metadata(headers: &HeaderMap) -> Result<Metadata, Failure> {
         } else if value.is_empty() {
             continue;
         }
-        bytes += name_text.len() + value.len();
         metadata.push((name_text.to_owned(), value));
     }
-    if bytes > METADATA_BYTES_MAX {
-        let text = format!("The metadata has {bytes} bytes; {METADATA_BYTES_MAX} are allowed.");
-        return Err(too_large(bytes, METADATA_BYTES_MAX, text));
-    }
+    check_length(&metadata)?;
     if user_bytes > USER_METADATA_BYTES_MAX {
         let text = format!(
             "The user metadata has {user_bytes} bytes; {USER_METADATA_BYTES_MAX} are allowed."
@@ -71,7 +69,21 @@ pub(super) fn copied(source: &Metadata, headers: &HeaderMap) -> Result<Metadata,
     let is_redirect = |(name, _): &&(String, String)| name == REDIRECT;
     let own = metadata(headers)?;
     let kept = source.iter().filter(|pair| !is_redirect(pair));
-    Ok(kept.chain(own.iter().filter(is_redirect)).cloned().collect())
+    let copied = kept.chain(own.iter().filter(is_redirect)).cloned().collect();
+    check_length(&copied).map(|()| copied)
+}
+
+fn check_length(metadata: &Metadata) -> Result<(), Failure> {
+    let bytes: usize = metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let bytes_max = METADATA_BYTES_MAX.min(STORED_BYTES_MAX.saturating_sub(4 * metadata.len()));
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+    Err(too_large(
+        bytes,
+        bytes_max,
+        format!("The metadata has {bytes} bytes; {bytes_max} are allowed."),
+    ))
 }
 
 fn too_large(bytes: usize, bytes_max: usize, text: String) -> Failure {
@@ -493,5 +505,19 @@ mod tests {
         assert_eq!(of("REDUCED_REDUNDANCY"), Ok(StorageClass::ReducedRedundancy));
         assert_eq!(of("STANDARD"), Ok(StorageClass::Standard));
         assert_eq!(of("GLACIER").expect_err("refused").code, Code::InvalidStorageClass);
+    }
+
+    #[test]
+    fn no_way_leads_to_more_metadata_than_a_record_holds() {
+        let header = |name: &str, length| {
+            (name.parse().expect("a name"), "/".repeat(length).parse().expect("a value"))
+        };
+        let source = vec![("content-disposition".to_owned(), "d".repeat(7000))];
+        let redirect = |length| copied(&source, &HeaderMap::from_iter([header(REDIRECT, length)]));
+        assert!(redirect(1000).is_ok());
+        assert_eq!(redirect(5200).map_err(|failure| failure.code), Err(Code::MetadataTooLarge));
+        let many = (100..400).map(|number| header(&format!("{USER_PREFIX}{number}"), 1));
+        let headers = many.chain([header("content-disposition", 3600)]).collect();
+        assert_eq!(metadata(&headers).map_err(|failure| failure.code), Err(Code::MetadataTooLarge));
     }
 }

@@ -155,6 +155,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<Answer<M, R>, Failure> {
         let asked = Asked::of(request)?;
         let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
+        self.receive_question(request).await?;
         let (info, parts) = match asked.part {
             Some(_) => self.store().head_with_parts(bucket, key, version).await?,
             None => (self.store().head(bucket, key, version).await?, Vec::new()),

@@ -284,6 +284,11 @@ impl<'a> Plan<'a> {
         if Asked::of(own)? != Asked::default() {
             return Err(Failure::not_implemented("A tarball's entry with a protection of its own"));
         }
+        if super::encryption::is_spoken_of(own) {
+            return Err(Failure::not_implemented(
+                "A tarball's entry with an encryption of its own",
+            ));
+        }
         if own.contains_key("x-amz-tagging") || entry.records.names_version {
             let text = "A tarball's entry with tags, or with the id of its version,";
             return Err(Failure::not_implemented(text));

@@ -90,7 +90,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             match self.wrap_anew().await {
                 Ok(()) => return,
                 Err(Error::Encryption(fault)) => {
-                    return tracing::error!("encrypted objects cannot be read or written: {fault}");
+                    return tracing::error!("encrypted objects need their master key: {fault}");
                 }
                 Err(_) => self.runtime().sleep(WRAP_INTERVAL).await,
             }
@@ -101,6 +101,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let before = self.value_to_change(NAME).await?;
         let Some(wrapped) = &before.bytes else { return Ok(()) };
         if let (key, true) = self.key_of_objects().open(wrapped)? {
+            self.master_key(None)?;
             self.change_value(before, Some(self.key_of_objects().wrap(&key)?)).await?;
             tracing::info!(
                 "the key of encrypted objects is wrapped anew; the former key is not needed for it any more"

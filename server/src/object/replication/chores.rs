@@ -162,11 +162,21 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let named = rules.targets();
         let owe = async |versions: &[(Bytes, VersionName, Targets)]| {
             for (key, name, owed) in versions {
-                self.change_tab(bucket, key, *name, |tab, _| {
+                let noted = self.change_tab(bucket, key, *name, |tab, _| {
                     tab.arrived.retain(|target| named.contains(target));
                     tab.owed.extend(owed);
-                })
-                .await?;
+                });
+                match noted.await {
+                    Err(Error::InvalidAnnex(why)) => {
+                        tracing::warn!(
+                            bucket = bucket.name,
+                            ?key,
+                            why,
+                            "a version is not replicated; write it again"
+                        );
+                    }
+                    noted => noted?,
+                }
             }
             Ok::<(), Error>(())
         };

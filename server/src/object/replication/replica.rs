@@ -3,7 +3,9 @@
 //! Invariants: no replica takes the place of a version, and none is owed to anybody for having come. What comes twice is
 //! there once. Protection changes, and versions are removed, only as they may for who cannot bypass a retention.
 
-use basalt_engine::record::{Annex, Fields, GivenId, Kind, Lineage, Protection, Record, Retention};
+use basalt_engine::record::{
+    Annex, Fields, GivenId, Kind, Lineage, Protection, Record, Retention, RetentionMode,
+};
 use basalt_engine::request::Certificate;
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
@@ -20,7 +22,7 @@ use crate::object::key::register::Write;
 use crate::object::list::Range;
 use crate::object::metadata::{decode_metadata, encode_metadata};
 use crate::object::store::Store;
-use crate::object::version::annex::{check_change, name_of};
+use crate::object::version::annex::name_of;
 use crate::object::version::archive::Version;
 use crate::object::version::{
     Removal, Which, archive_slot, archived_in, archives_of, generation_of, has_given_ids,
@@ -54,12 +56,17 @@ pub struct Amendment {
 }
 
 impl Amendment {
-    fn protection(&self, from: Protection) -> Protection {
-        // A longer one may be this store's own, and is no reason to refuse what else is said.
-        let is_news = |to: &Retention| {
-            from.retention.is_none_or(|from| from.mode != to.mode || from.until_ms < to.until_ms)
+    /// A retention that binds gives way to one that is as long and as strict. Another one may be this store's own, and is no
+    /// reason to refuse what else is said.
+    fn protection(&self, from: Protection, now_ms: u64) -> Protection {
+        let binding = from.retention.filter(|from| now_ms < from.until_ms);
+        let is_taken = |to: &Retention| {
+            binding.is_none_or(|from| {
+                from.until_ms <= to.until_ms
+                    && (from.mode == to.mode || to.mode == RetentionMode::Compliance)
+            })
         };
-        let retention = self.retention.filter(is_news).or(from.retention);
+        let retention = self.retention.filter(is_taken).or(from.retention);
         Protection { retention, is_held: self.is_held.unwrap_or(from.is_held) }
     }
 }
@@ -164,9 +171,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 let (metadata, _) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
                 fields.metadata = tab.among(encode_metadata(&metadata, tags));
             }
-            let from = fields.annex.protection;
-            fields.annex.protection = amendment.protection(from);
-            check_change(from, fields.annex.protection, false, self.runtime().wall().0)
+            fields.annex.protection =
+                amendment.protection(fields.annex.protection, self.runtime().wall().0);
+            Ok(())
         };
         let amend = async |home: Home<M, R>| {
             home.describe_anew(&object, true, Some(name), change).await?;
@@ -179,24 +186,25 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// becomes current.
     pub async fn make_latest_current(&self, bucket: &str, key: &Bytes) -> Result<()> {
         let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
-        let reorder = async |home: Home<M, R>| {
-            for _ in 0..RACES_MAX {
-                let read = home.read_key(home.place.set, &object).await?;
-                let Some(latest) = home.later_than_current(&object, &read).await? else {
-                    return Ok(());
-                };
-                match home.make_current(&object, &read, latest).await {
-                    Err(Error::Busy) => {}
-                    outcome => return outcome,
-                }
-            }
-            Err(Error::Busy)
-        };
-        self.at_home_to_write(bucket, key, reorder).await
+        self.at_home_to_write(bucket, key, async |home: Home<M, R>| home.reorder(&object).await)
+            .await
     }
 }
 
 impl<M: Mailbox, R: Runtime> Home<M, R> {
+    /// As [`Store::make_latest_current`].
+    pub(in crate::object) async fn reorder(&self, key: &Key) -> Result<()> {
+        for _ in 0..RACES_MAX {
+            let read = self.read_key(self.place.set, key).await?;
+            let Some(latest) = self.later_than_current(key, &read).await? else { return Ok(()) };
+            match self.make_current(key, &read, latest).await {
+                Err(Error::Busy) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(Error::Busy)
+    }
+
     async fn later_than_current(&self, key: &Key, read: &KeyRead) -> Result<Option<Which>> {
         let set = self.place.set;
         let is_replica = |version: &Version| Tab::of(version.record.metadata()).is_replica;

@@ -93,6 +93,11 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                 ..record.fields()
             };
             change(&mut fields, record)?;
+            if !fields.fit() {
+                return Err(Error::InvalidAnnex(
+                    "the version has so much metadata that nothing more can be said of it",
+                ));
+            }
             let copy = version.copy.clone();
             let copy = match self.travelling(&at, copy, &mut fields).await {
                 // Its bytes go soon after it was overwritten or described anew.

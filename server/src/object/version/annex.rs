@@ -57,12 +57,7 @@ pub(in crate::object) fn check_removal(
 }
 
 /// Fails where a retention that binds would become shorter, or of another mode.
-pub(in crate::object) fn check_change(
-    from: Protection,
-    to: Protection,
-    may_govern: bool,
-    now_ms: u64,
-) -> Result<()> {
+fn check_change(from: Protection, to: Protection, may_govern: bool, now_ms: u64) -> Result<()> {
     let Some(from) = from.retention.filter(|from| now_ms < from.until_ms) else { return Ok(()) };
     let is_kept =
         to.retention.is_some_and(|to| to.until_ms >= from.until_ms && to.mode == from.mode);

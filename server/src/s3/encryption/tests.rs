@@ -205,6 +205,13 @@ fn what_cannot_be_honoured_is_refused_and_repeats_no_key() {
     refused(&get(&keyed, "key", &[]), 404, "NoSuchKey");
     refused(&get(&keyed, "key", &[BY_SERVER]), 400, "InvalidArgument");
 
+    let record = format!("minio.metadata.{ALGORITHM}={AES}\n");
+    let record = format!("{} {record}", record.len() + 3);
+    let tarball = tar(&[(b'x', "pax", record.as_bytes()), (b'0', "key", b"data")]);
+    let unpacked =
+        keyed.ask("PUT", "/bucket/a.tar", &[("x-amz-snowball-auto-extract", "true")], &tarball);
+    refused(&unpacked, 501, "NotImplemented");
+
     let plain = world();
     refused(&plain.ask("PUT", "/bucket/key", &own, b"data"), 400, "InvalidRequest");
     refused(&plain.ask("PUT", "/bucket/key", &[BY_NAME], b"data"), 501, "NotImplemented");
@@ -363,6 +370,8 @@ fn a_master_key_changes_without_a_loss_and_a_wrong_one_changes_nothing() {
             "never in the clear"
         );
     }
+    // The former key alone is no reason to wrap it with that of the root credentials.
+    restart(&world, WrappingKeys::new([9; 32], vec![[7; 32]]));
     for right in [master(7, &[]), master(8, &[7]), master(8, &[])] {
         restart(&world, right);
         assert_eq!(good(get(&world, "key", &[])).text(), "data");

@@ -37,6 +37,8 @@ pub(super) const REQUEST: &str = "x-minio-source-replication-request";
 pub(super) const STATUS: &str = "x-amz-replication-status";
 pub(super) const REPLICA: &str = "REPLICA";
 pub(super) const MODIFIED: &str = "x-minio-source-mtime";
+/// With `false`: it is asked of this store alone. MinIO would look for a version at its own targets.
+pub(super) const QUESTION: &str = "x-minio-source-proxy-request";
 pub(super) const MARKER: &str = "x-minio-source-deletemarker";
 /// What such a request may say, and no other. An ETag is made of the bytes that come, and changes count as they come.
 const OWN_HEADERS: [&str; 7] = [
@@ -180,6 +182,15 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         answer::set(&mut answer, http::header::ETAG, &format!("\"{}\"", info.etag));
         set_version(&mut answer, info.version);
         Ok(answer)
+    }
+
+    /// Before a HEAD by which a sender asks whether a version is here. If so, it is not sent again; and its first arrival may
+    /// have ended before the latest version was current again.
+    pub(in crate::s3) async fn receive_question(&self, request: &Request) -> Result<(), Failure> {
+        if request.header(QUESTION) == Some("false") {
+            Box::pin(self.store().make_latest_current(request.bucket(), request.key())).await?;
+        }
+        Ok(())
     }
 
     /// The version, with the tags and the protection that the request says.

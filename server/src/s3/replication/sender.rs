@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::unfinished::Unfinished;
 use basalt_engine::units::Incarnation;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -122,8 +123,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                     let (sender, source) = (Rc::clone(&sender), Rc::clone(&source));
                     let (owing, give_back) = (owing.clone(), give_back.clone());
                     runtime.spawn(async move {
+                        let _room = Unfinished::new(give_back);
                         Box::pin(sender.work(&source, owing)).await;
-                        give_back();
                     });
                 }
             }
@@ -215,9 +216,9 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
         if !self.busy.borrow_mut().insert(claim.clone()) {
             return Ok(None);
         }
-        let outcome = work.await;
-        self.busy.borrow_mut().remove(&claim);
-        outcome.map(Some)
+        // However the work ends.
+        let _claim = Unfinished::new(|| drop(self.busy.borrow_mut().take(&claim)));
+        work.await.map(Some)
     }
 
     /// Those of `owed` that no rule names any more. A write may have gone by newer rules than the turn has.

@@ -13,8 +13,10 @@ use futures_util::stream;
 use http::{Method, StatusCode};
 use md5::{Digest, Md5};
 
-use super::receiving::{MARKER, MODIFIED, REPLICA, REQUEST, STATUS};
-use crate::object::{Body, Bucket, Debt, Error, ObjectInfo, ObjectPart, Span, VersionName};
+use super::receiving::{MARKER, MODIFIED, QUESTION, REPLICA, REQUEST, STATUS};
+use crate::object::{
+    Body, Bucket, Debt, Error, ObjectBody, ObjectInfo, ObjectPart, Span, VersionName,
+};
 use crate::outgoing::{Flow, Response};
 use crate::replication::{Rules, TargetId};
 use crate::s3::attributes::{self, unquoted};
@@ -117,8 +119,7 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         loop {
             let mut call =
                 Call::of_object(Method::HEAD, self.key, format!("versionId={}", encoded(id)));
-            // MinIO would look for it at its own targets.
-            call.set("x-minio-source-proxy-request", "false")?;
+            call.set(QUESTION, "false")?;
             let Err(trouble) = self.remote.ask(call).await else {
                 return Ok((id.to_owned(), true));
             };
@@ -248,12 +249,43 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         self.remote.ask(call).await
     }
 
-    /// The one place where the bytes of a version are read for a target.
-    async fn bytes_to_send(&self, name: VersionName, span: Span) -> Result<Option<Flow>, Trouble> {
-        let (store, select) =
-            (self.remote.server.store(), |_: &ObjectInfo| (span.start < span.end).then_some(span));
-        let found = store.get(&self.bucket.name, self.key, Some(name), select).await;
-        let (_, body) = found.map_err(Trouble::own)?;
+    /// The one place where the bytes of a version are read for a target. A null version may be another than `info` by now.
+    async fn open(
+        &self,
+        name: VersionName,
+        info: &ObjectInfo,
+        span: Span,
+    ) -> Result<Option<ObjectBody<M, R>>, Trouble> {
+        let is_it = |now: &ObjectInfo| (now.size, now.etag) == (info.size, info.etag);
+        let select = |now: &ObjectInfo| (is_it(now) && span.start < span.end).then_some(span);
+        let found =
+            self.remote.server.store().get(&self.bucket.name, self.key, Some(name), select).await;
+        let (now, body) = found.map_err(Trouble::own)?;
+        if is_it(&now) { Ok(body) } else { Err(Trouble::own("it was overwritten meanwhile")) }
+    }
+
+    async fn md5_of(
+        &self,
+        name: VersionName,
+        info: &ObjectInfo,
+        span: Span,
+    ) -> Result<String, Trouble> {
+        let mut md5 = Md5::new();
+        if let Some(mut body) = self.open(name, info, span).await? {
+            while let Some(bytes) = body.next().await.map_err(Trouble::own)? {
+                md5.update(bytes);
+            }
+        }
+        Ok(BASE64.encode(md5.finalize()))
+    }
+
+    async fn bytes_to_send(
+        &self,
+        name: VersionName,
+        info: &ObjectInfo,
+        span: Span,
+    ) -> Result<Option<Flow>, Trouble> {
+        let body = self.open(name, info, span).await?;
         Ok(body.map(|body| {
             let pieces = stream::try_unfold(body, async |mut body| {
                 let next = body.next().await.map_err(|error| error.to_string())?;
@@ -275,7 +307,7 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         if info.etag.parts == 0 {
             call.set("content-md5", &BASE64.encode(info.etag.md5))?;
         }
-        call.flow = self.bytes_to_send(name, Span { start: 0, end: info.size }).await?;
+        call.flow = self.bytes_to_send(name, info, Span { start: 0, end: info.size }).await?;
         self.remote.ask(call).await
     }
 
@@ -290,13 +322,14 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         let mut call = self.of_replica(Method::POST, id, "uploads=&")?;
         self.describe(&mut call, info)?;
         ask_for_encryption(&mut call, info)?;
-        let begun =
-            xml::parse(&self.remote.ask(call).await?.body, "InitiateMultipartUploadResult").ok();
+        let answer = self.remote.ask(call).await?;
+        let is_comparable = info.envelope.is_none() && !is_encrypted(&answer);
+        let begun = xml::parse(&answer.body, "InitiateMultipartUploadResult").ok();
         let upload = begun.as_ref().and_then(|begun| begun.child_text("UploadId"));
         let upload = upload
             .ok_or_else(|| Trouble::of_target("it does not name the upload that it has begun"))?;
         let upload = format!("uploadId={}", encoded(upload));
-        let outcome = self.fill_upload(&upload, name, info, parts).await;
+        let outcome = self.fill_upload((&upload, is_comparable), name, info, parts).await;
         if outcome.is_err()
             && let Err(trouble) =
                 self.remote.ask(Call::of_object(Method::DELETE, self.key, upload)).await
@@ -306,23 +339,26 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         outcome
     }
 
+    /// Where the ETags of parts are not comparable, each is read twice, so that the target can compare its MD5.
     async fn fill_upload(
         &self,
-        upload: &str,
+        (upload, is_comparable): (&str, bool),
         name: VersionName,
         info: &ObjectInfo,
         parts: &[ObjectPart],
     ) -> Result<Response, Trouble> {
         let mut document = Writer::s3("CompleteMultipartUpload");
-        let (mut sums, mut is_comparable) = (Md5::new(), true);
+        let mut sums = Md5::new();
         for part in parts {
             let mut call =
                 self.call(Method::PUT, format!("partNumber={}&{upload}", part.number))?;
-            call.flow = self.bytes_to_send(name, part.span).await?;
+            if !is_comparable {
+                call.set("content-md5", &self.md5_of(name, info, part.span).await?)?;
+            }
+            call.flow = self.bytes_to_send(name, info, part.span).await?;
             let answer = self.remote.ask(call).await?;
             let etag = unquoted(header(&answer, "etag").unwrap_or_default());
             sums.update(u128::from_str_radix(etag, 16).unwrap_or_default().to_be_bytes());
-            is_comparable &= !is_encrypted(&answer);
             document.element("Part", |xml| {
                 xml.number("PartNumber", part.number.into());
                 xml.text("ETag", etag);

@@ -157,11 +157,19 @@ fn object_lock_holds_against_replication() {
     let shorter = [&retained("2013-06-01T00:00:00Z")[..], &[bypass]].concat();
     assert_eq!(send(&world, ("PUT", 1), &shorter).status, 200);
     let other_mode = [("x-amz-object-lock-mode", "COMPLIANCE"), shorter[1], bypass];
-    refused(&send(&world, ("PUT", 1), &other_mode), 403, "AccessDenied");
+    assert_eq!(send(&world, ("PUT", 1), &other_mode).status, 200);
     assert_eq!(send(&world, ("PUT", 1), &[("x-amz-tagging", "a=b")]).status, 200);
     assert!(until().starts_with("2013-06-03"));
     assert_eq!(send(&world, ("PUT", 1), &retained("2013-06-09T00:00:00Z")).status, 200);
     assert!(until().starts_with("2013-06-09"));
+    let [governed, date] = retained("2013-06-09T00:00:00Z");
+    for mode in [other_mode[0], governed] {
+        assert_eq!(send(&world, ("PUT", 1), &[mode, date]).status, 200);
+        assert_eq!(
+            world.ask("GET", "/bucket/key?retention", &[], b"").element("Mode"),
+            "COMPLIANCE"
+        );
+    }
 }
 
 #[test]
@@ -181,4 +189,40 @@ fn no_replica_takes_the_place_of_a_version() {
     refused(&world.ask("DELETE", null, &[REQUEST], b""), 400, "InvalidRequest");
     let sealed = ("x-minio-replication-server-side-encryption-sealed-key", "a");
     refused(&send(&world, ("PUT", 1), &[sealed]), 501, "NotImplemented");
+}
+
+#[test]
+fn the_latest_is_current_after_a_client_has_removed_one() {
+    let world = versioned(1);
+    for number in [2, 1, 3] {
+        assert_eq!(send(&world, ("PUT", number), &[]).status, 200);
+    }
+    assert_eq!(
+        world.ask("DELETE", &format!("/bucket/key?versionId={}", id(3)), &[], b"").status,
+        204
+    );
+    assert!(world.ask("GET", "/bucket/key", &[], b"").body == body(2));
+}
+
+#[test]
+fn a_sender_that_finds_a_late_replica_there_leaves_the_latest_current() {
+    let mut were_halfway = 0;
+    for step in 0..40 {
+        let world = versioned(1);
+        world.delay_requests(Duration::from_millis(2));
+        assert_eq!(send(&world, ("PUT", 2), &[]).status, 200);
+        let late = format!("/bucket/key?versionId={}", id(1));
+        let headers =
+            [REQUEST, (STATUS, "REPLICA"), ("x-minio-source-mtime", "2013-05-23T00:01:00Z")];
+        let pipe = world.begin("PUT", &late, &headers, &body(1));
+        world.simulation.run_for(Duration::from_millis(2 * step));
+        (0..3).for_each(|drive| world.lose(drive));
+        world.end(pipe);
+        world.recover();
+        let current = || world.ask("GET", "/bucket/key", &[], b"").body;
+        were_halfway += u32::from(current() == body(1));
+        world.ask("HEAD", &late, &[("x-minio-source-proxy-request", "false")], b"");
+        assert!(current() == body(2), "after {step} steps");
+    }
+    assert!(were_halfway > 0);
 }
