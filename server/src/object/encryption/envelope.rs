@@ -35,6 +35,7 @@ pub struct Envelope {
 pub(in crate::object) struct ObjectKey {
     pub cipher: LessSafeKey,
     pub envelope: Envelope,
+    key: [u8; KEY_BYTES],
 }
 
 impl ObjectKey {
@@ -57,7 +58,17 @@ impl ObjectKey {
             .expect("it is short");
         bytes.put_slice(&closed);
         let envelope = Envelope { encryption: encryption.clone(), bytes: bytes.into() };
-        Self { cipher: cipher(&key), envelope }
+        Self { cipher: cipher(&key), envelope, key }
+    }
+
+    /// The ETag of a body with that MD5. Under a customer's key it tells nothing of the body, and is still the same for a part
+    /// that is sent twice.
+    pub(super) fn etag(&self, md5: [u8; 16]) -> [u8; 16] {
+        if !self.envelope.is_of_customer() {
+            return md5;
+        }
+        let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.key), &md5);
+        *signed.as_ref().first_chunk().expect("SHA-256 has 32 bytes")
     }
 }
 
@@ -99,7 +110,7 @@ impl Envelope {
         let key =
             closing(wrapping, said).open_in_place(only_nonce(), Aad::empty(), &mut closed).ok()?;
         let key: &[u8; KEY_BYTES] = (&*key).try_into().expect("the tag is gone");
-        Some(ObjectKey { cipher: cipher(key), envelope: self.clone() })
+        Some(ObjectKey { cipher: cipher(key), envelope: self.clone(), key: *key })
     }
 }
 

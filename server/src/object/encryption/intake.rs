@@ -27,8 +27,8 @@ impl ObjectKey {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Stages the body of an object or part, whose layout is that of [`ObjectKey::payload_bytes`]. Under a customer's key
-    /// its MD5 is that of what is stored, which tells nothing of the body.
+    /// Stages the body of an object or part, whose layout is that of [`ObjectKey::payload_bytes`]. Its MD5 is
+    /// what the ETag is to be.
     pub(in crate::object) async fn stage_body(
         &self,
         (key, operation): (&Key, OperationId),
@@ -56,10 +56,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             sums,
         });
         let staged = Box::pin(stage::stage(self, key, operation, layout, &mut *encrypted)).await?;
-        Ok(match object_key.envelope.is_of_customer() {
-            true => staged,
-            false => Staged { sums: encrypted.sums.expect("it was taken whole"), ..staged },
-        })
+        let sums = encrypted.sums.expect("it was taken whole");
+        Ok(Staged { sums: Sums { md5: object_key.etag(sums.md5), ..sums }, ..staged })
     }
 }
 

@@ -248,6 +248,8 @@ fn parts_are_encrypted_as_their_upload_is() {
                 )
             })
             .collect();
+        // A first attempt may end after the one that the client has heard of.
+        good(world.ask("PUT", &target(1), brought, &body[..70_001]));
         let parts: Vec<_> = parts.iter().map(|(number, etag)| (*number, etag.as_str())).collect();
         for _ in 0..2 {
             let completed = good(complete(&world, "key", &id, &parts));

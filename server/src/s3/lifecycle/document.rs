@@ -159,8 +159,8 @@ fn midnight(text: &str) -> Result<u64, Failure> {
 fn transition(element: &Element) -> Result<Transition, Failure> {
     element.allow_only(&["Days", "Date", "StorageClass"], &[])?;
     let when = match (value(element, "Days")?, element.leaf("Date")?) {
-        (Some(days), None) => When::Days(days),
-        // minio-go writes days of zero beside a date.
+        // minio-go leaves out days that are zero.
+        (days, None) => When::Days(days.unwrap_or(0)),
         (None | Some(0), Some(text)) => When::DateMs(midnight(text)?),
         _ => return invalid("Transition has either Days or a Date."),
     };
@@ -170,9 +170,6 @@ fn transition(element: &Element) -> Result<Transition, Failure> {
 fn noncurrent_transition(element: &Element) -> Result<NoncurrentTransition, Failure> {
     element.allow_only(&["NoncurrentDays", NEWER, "StorageClass"], &[])?;
     let (days, newer) = (value(element, "NoncurrentDays")?, value(element, NEWER)?);
-    if days.or(newer).is_none() {
-        return invalid(format!("{NONCURRENT_TRANSITION} needs NoncurrentDays or {NEWER}."));
-    }
     Ok(NoncurrentTransition {
         days: days.unwrap_or(0),
         newer: newer.unwrap_or(0),

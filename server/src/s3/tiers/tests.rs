@@ -149,6 +149,10 @@ fn a_rule_takes_objects_to_a_tier_which_stays_while_they_do() {
     let told = world.ask("GET", "/bucket?lifecycle", &[], b"");
     assert!(RULE.contains(told.elements("Rule")[0]), "{}", told.text());
 
+    // As `mc` says it.
+    let without_days = RULE.replace("<Days>0</Days>", "");
+    assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], without_days.as_bytes()).status, 200);
+
     other.is_down.set(true);
     pass(&world);
     assert_eq!(
