@@ -24,6 +24,7 @@ pub mod refusal;
 mod scanning;
 pub mod sealed;
 pub mod settings;
+pub mod sites;
 mod storage;
 pub mod targets;
 pub mod tiers;
@@ -138,6 +139,7 @@ pub enum Asked<'a> {
     OfBuckets(buckets::Call),
     /// About where buckets are replicated to.
     OfTargets(targets::Call),
+    OfSites(sites::Call),
     OfTiers(tiers::Call<'a>),
     OfProviders(providers::Call<'a>),
     /// About users, groups, policies or access keys.
@@ -194,6 +196,7 @@ impl<'a> Asked<'a> {
                 let known = known
                     .or(of_master_keys)
                     .or(targets::Call::of(method, operation).map(Self::OfTargets))
+                    .or(sites::Call::of(method, operation).map(Self::OfSites))
                     .or(tiers::Call::of(method, operation).map(Self::OfTiers));
                 known.or(to_look_on).or(of_unset).unwrap_or(Self::Unknown)
             }

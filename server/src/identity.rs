@@ -11,6 +11,7 @@ mod keys;
 mod known;
 mod secret;
 mod sessions;
+mod sites;
 mod subject;
 mod temporary;
 
@@ -26,6 +27,7 @@ pub use kept::{AccessKey, DirectoryEntry, Group, Kept, NamedPolicy, RemoteTarget
 pub use keys::Keys;
 pub use secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 pub use sessions::{Session, Sessions};
+pub use sites::{Address, Membership, SealedEntry, Site};
 pub use subject::{Rights, Subject};
 pub use temporary::{Holder, Temporary};
 

@@ -35,6 +35,7 @@ mod ring;
 pub mod s3;
 pub mod settings;
 pub mod sign_in;
+pub mod sites;
 pub mod start;
 pub mod tls;
 pub mod topology;

@@ -59,6 +59,9 @@ pub struct Rule {
     pub sends_removals: bool,
     pub sends_existing: bool,
     pub sends_changes_of_replicas: bool,
+    /// Replicas from before then are sent as existing versions are: a new site gets those of one that is gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hands_on_before_ms: Option<u64>,
 }
 
 /// What may have to be sent.
@@ -119,6 +122,13 @@ impl Rules {
         !self.0.iter().any(|rule| rule.target == target && rule.is_enabled)
     }
 
+    /// Whether a replica of that time is sent to a target that lacks it.
+    pub fn hand_on(&self, target: TargetId, modified_ms: u64) -> bool {
+        self.0
+            .iter()
+            .any(|rule| rule.target == target && Some(modified_ms) < rule.hands_on_before_ms)
+    }
+
     pub fn send_existing(&self) -> bool {
         self.0.iter().any(|rule| rule.is_enabled && rule.sends_existing)
     }
@@ -142,6 +152,7 @@ mod tests {
             sends_removals: false,
             sends_existing: false,
             sends_changes_of_replicas: false,
+            hands_on_before_ms: None,
         }
     }
 

@@ -7,7 +7,7 @@
 //! `encryption`, `tiers`, `replication`, `post` (forms) and `unset`. `body` is the
 //! only way to a request's bytes; it decodes and verifies. `monitoring` answers health and metrics,
 //! `administration` lets root ask what `crate::admin` tells, `tally` counts, `traced` notes what operators look at.
-//! `events` tells others what requests did.
+//! `events` tells others what requests did; `sites` keeps deployments alike.
 //! `console` is a client of all that, on a port of its own. `error` is the only place where errors become S3 codes.
 //!
 //! Nothing here is `Send`: a [`Server`] is one core's.
@@ -59,6 +59,7 @@ mod request;
 mod service;
 mod sigv2;
 mod sigv4;
+mod sites;
 mod spool;
 mod tagging;
 mod tally;

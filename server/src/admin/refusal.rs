@@ -69,6 +69,8 @@ reasons! {
     SecretInvalid = 400 "XMinioAdminInvalidSecretKey" "The secret key is invalid.",
     SettingRefused = 400 "XMinioConfigError" "The setting is not possible here.",
     SecretMissing = 400 "XMinioAdminNoSecretKey" "No secret key was provided.",
+    SitesRefused = 400 "XMinioSiteReplicationInvalidRequest" "The sites cannot be changed so",
+    SitesUntold = 400 "XMinioSiteReplicationPeerResp" "This deployment has no sites any more, but not all of them know it",
     TierBucketMissing = 400 "XMinioAdminTierBucketNotFound" "The bucket of the tier does not exist; make it first",
     TierCredentialsInvalid = 400 "XMinioAdminTierInvalidCredentials" "The tier does not let these credentials put, get and delete",
     TierCredentialsMissing = 403 "XMinioAdminTierMissingCredentials" "A tier needs an access key and its secret; roles are not taken.",

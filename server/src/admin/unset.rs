@@ -20,6 +20,12 @@ const fn refused(path: &'static str, action: Action, why: &'static str) -> Unset
     Unset { call: ("POST", path), action, answer: Err(why) }
 }
 
+const fn put(path: &'static str, action: Action, why: &'static str) -> Unset {
+    Unset { call: ("PUT", path), action, answer: Err(why) }
+}
+
+const NO_UPDATE: &str = "`mc admin replicate update` is not implemented. To give a site another address, repeat `mc admin replicate add` with all sites.";
+const NO_RESYNC: &str = "`mc admin replicate resync` is not implemented. Sites catch up by themselves; one that has lost versions is removed, and added again empty.";
 const POOLS_STAY: &str = "Pools are not taken away here. Replace their drives one by one, or copy the buckets to another deployment.";
 const NO_BACKLOG: &str =
     "The backlog of replication is not listed; `mc replicate status` tells how long it is.";
@@ -27,8 +33,8 @@ const KEYS_MOVE: &str = "Keys move to a new pool until it has its share; that ca
 
 const QUESTIONS: [Unset; 8] = [
     told("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),
-    told("site-replication/info", Action::SiteReplicationInfo, r#"{"enabled":false}"#),
-    told("site-replication/status", Action::SiteReplicationInfo, r#"{"Enabled":false}"#),
+    put("site-replication/edit", Action::SiteReplicationAdd, NO_UPDATE),
+    put("site-replication/resync/op", Action::SiteReplicationResync, NO_RESYNC),
     told("top/locks", Action::TopLocksInfo, "[]"),
     refused("replication/diff", Action::ReplicationDiff, NO_BACKLOG),
     refused("pools/cancel", Action::Decommission, POOLS_STAY),

@@ -36,6 +36,9 @@ pub struct User {
     /// Temporary keys that were made before this are good no more.
     #[serde(default)]
     pub revoked_ms: u64,
+    /// Tells it from others who had its name. It gets one when sites share it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub birth: Option<u64>,
 }
 
 /// Policies that several users have in common. Who is in it stands with the users.
@@ -241,6 +244,7 @@ mod tests {
             groups: vec!["staff".to_owned()],
             updated_ms: 1_700_000_000_000,
             revoked_ms: 0,
+            birth: None,
         };
         let encoded = encode(&user, Some("00000000…".to_owned()));
         let text = std::str::from_utf8(&encoded).expect("text");

@@ -155,6 +155,8 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         let sealed = self.seal_anew::<User>().await? + self.seal_anew::<AccessKey>().await?;
         let sealed = sealed + self.seal_anew::<super::RemoteTarget>().await?;
         let sealed = sealed + self.seal_anew::<super::Tier>().await?;
+        let sealed = sealed + self.seal_anew::<super::Site>().await?;
+        let sealed = sealed + self.seal_anew::<super::SealedEntry>().await?;
         let sealed = sealed + self.seal_settings_anew().await?;
         if is_former || sealed > 0 {
             tracing::info!(

@@ -181,6 +181,11 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         Ok(())
     }
 
+    /// Another one after each change that was published.
+    pub async fn revision(&self) -> Result<Option<Bytes>> {
+        Ok(self.store.value(REVISION).await?)
+    }
+
     /// Forgets what may have been changed since.
     pub(super) async fn be_current(&self) -> Result<()> {
         let age = self.known.age(self.store.runtime().now());

@@ -62,6 +62,9 @@ pub enum Rights {
 impl<M: Mailbox, R: Runtime> Identities<M, R> {
     /// `None` is nobody, or somebody who is switched off.
     pub(super) async fn look_up(&self, access_key: &str) -> Result<Option<Subject>> {
+        if let Some(site) = self.look_up_site(access_key).await? {
+            return Ok(Some(site));
+        }
         let (user, further) =
             try_join(self.read::<User>(access_key), self.read::<AccessKey>(access_key)).await?;
         if let Some(user) = user {

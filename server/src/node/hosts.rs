@@ -151,6 +151,7 @@ pub(super) fn follow_rules(
     let (asking, own) = (store.clone(), seats.clone());
     let is_in_charge =
         async move || upkeep::has_first_that_answers(&asking, SYSTEM_SET, &own).await;
+    store.runtime().spawn(server.clone().keep_sites_forever(is_in_charge.clone()));
     store.runtime().spawn(server.clone().replicate_forever(is_in_charge));
     let adjusted = Rc::clone(adjusted);
     let pace = move || adjusted.borrow().expiry;

@@ -113,12 +113,19 @@ impl TestStore {
         part_bytes_min: u64,
         length: BlockCount,
     ) -> Self {
-        Self::of_sets(seed, now_ms, part_bytes_min, length, (1, 1))
+        Self::of_sets(seed, now_ms, part_bytes_min, length, (1, 1), DEPLOYMENT)
+    }
+
+    /// As [`Self::new`], of a deployment that is no other seed's.
+    pub(crate) fn apart(seed: u64, now_ms: i64) -> Self {
+        let id = DeploymentId(seed.into());
+        Self::of_sets(seed, now_ms, PART_BYTES_MIN, BlockCount(1 << 18), (1, 1), id)
     }
 
     /// Two sets of the founding, and a third to which nothing has moved yet.
     pub(crate) fn grown(seed: u64) -> Self {
-        Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, BlockCount(1 << 18), (2, 3)).upgraded()
+        Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, BlockCount(1 << 18), (2, 3), DEPLOYMENT)
+            .upgraded()
     }
 
     fn of_sets(
@@ -127,6 +134,7 @@ impl TestStore {
         part_bytes_min: u64,
         length: BlockCount,
         (founded_sets, sets): (u16, u8),
+        id: DeploymentId,
     ) -> Self {
         let simulation = Simulation::new(seed);
         let runtime = simulation.group();
@@ -140,7 +148,7 @@ impl TestStore {
             let mut drives = Vec::new();
             for number in 0..sets * DRIVES {
                 let disk = SimDisk::new(seed ^ u64::from(number), length);
-                drives.push(form(&formatting, &disk, number, &formed_maps).await);
+                drives.push(form(&formatting, &disk, number, &formed_maps, id).await);
             }
             drives
         });
@@ -154,7 +162,7 @@ impl TestStore {
         };
         let parity = ClassParity { standard: 2, reduced_redundancy: 1 };
         let deployment = Deployment {
-            id: DEPLOYMENT,
+            id,
             founded_sets,
             maps,
             parity: vec![parity; sets.into()],
@@ -177,12 +185,18 @@ impl TestStore {
     }
 }
 
-async fn form(runtime: &SimRuntime, disk: &SimDisk, number: u8, maps: &[SetMap]) -> TestDrive {
+async fn form(
+    runtime: &SimRuntime,
+    disk: &SimDisk,
+    number: u8,
+    maps: &[SetMap],
+    deployment: DeploymentId,
+) -> TestDrive {
     let (set, position) = (number / DRIVES, number % DRIVES);
     let map = &maps[usize::from(set)];
     let format = Format {
         drive: map.drives[usize::from(position)].drive,
-        deployment: DEPLOYMENT,
+        deployment,
         set: SetIndex(set.into()),
         position,
         sets: SetCount::default(),

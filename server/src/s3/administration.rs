@@ -137,6 +137,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Asked::OfTargets(call) => {
                 Box::pin(self.manage_targets(call, &target.query, &body)).await
             }
+            Asked::OfSites(call) => {
+                Box::pin(self.manage_sites((call, &target.query, &body), &asking)).await
+            }
             Asked::OfTiers(call) => Box::pin(self.manage_tiers(call, &target.query, &body)).await,
             Asked::OfProviders(call) => self.provide((call, &body), secret).await,
             Asked::OfIdentities(call) => {
@@ -187,6 +190,7 @@ fn let_in(
         Asked::OfSettings(call) => settings_calls::Call::check(asking).map(|()| call.carries()),
         Asked::OfBuckets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
         Asked::OfTargets(call) => asking.check(&[call.action()]).map(|()| call.carries()),
+        Asked::OfSites(call) => call.check(asking).map(|()| call.line().2),
         Asked::OfTiers(call) => asking.check(&[call.action()]).map(|()| call.carries()),
         Asked::OfProviders(call) => providers::Call::check(asking).map(|()| call.carries()),
         Asked::OfIdentities(call) => {

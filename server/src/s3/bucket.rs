@@ -135,6 +135,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             });
         }
         self.announce(request, Kind::BucketCreated, Version::default);
+        self.ready_for_sites(name).await?;
         // Cut off in between, the bucket is there without: nobody was told that it has them.
         if !tags.is_empty() {
             self.store().set_bucket_setting(name, BUCKET_TAGS, kept_of_bucket(&tags)).await?;
@@ -207,6 +208,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<Answer<M, R>, Failure> {
         let name = request.bucket();
         let removed = |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
+        self.await_removals_at_sites(name).await?;
         let deleted = match is_forced(&request.headers)? {
             true => {
                 self.refuse_force(name, Code::MethodNotAllowed).await?;

@@ -99,8 +99,12 @@ impl Trouble {
         if answer.status.is_success() && error.is_none() {
             return None;
         }
-        let text =
-            |name| error.as_ref().and_then(|error| error.child_text(name)).unwrap_or_default();
+        // Administration refuses in JSON.
+        let json: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let text = |name: &str| {
+            let said = error.as_ref().and_then(|error| error.child_text(name));
+            said.or(json[name].as_str()).unwrap_or_default()
+        };
         let (status, code) = (answer.status, text("Code"));
         let is_down = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
         let reason = format!("it answers {} {code} {}", status.as_u16(), text("Message"));

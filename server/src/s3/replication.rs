@@ -44,6 +44,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         text: &[u8],
     ) -> Result<Answer<M, R>, Failure> {
         let bucket = self.store().bucket(request.bucket()).await?;
+        self.refuse_rules_at_site().await?;
         let mut rules = document::parse(text)?;
         if bucket.versioning != Versioning::Enabled {
             return Err(Error::ReplicationNeedsVersions.into());
@@ -71,6 +72,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if bucket.replication.is_none() {
             return Ok(answer::empty(StatusCode::NO_CONTENT));
         }
+        self.refuse_rules_at_site().await?;
         self.store().set_replication(&bucket.name, None).await?;
         self.forget_targets(&bucket.name).await;
         // MinIO's clients take S3's 204 for a failure.

@@ -257,6 +257,7 @@ fn administer_nodes(program: &Path, client: &Program, checks: &mut Checks) -> Re
     let job = Job::new(&site, client, "mc")?;
     mc::nodes::run(&job, &endpoints, checks);
     mc::replicating::run(&job, &mut fleet, checks)?;
+    mc::sites::run(&job, &fleet, checks)?;
     fleet.ensure_alive()?;
     mc::service::run(&job, &mut fleet, checks);
     Ok(())

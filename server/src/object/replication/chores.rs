@@ -22,6 +22,7 @@ use crate::object::bucket::SYSTEM_SET;
 use crate::object::error::{Error, Result};
 use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
+use crate::object::list::Range;
 use crate::object::store::Store;
 use crate::object::version::VersionName;
 use crate::object::version::archive::Version;
@@ -102,6 +103,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub async fn owed_removal(&self, bucket: &Bucket, chore: &str) -> Result<Option<OwedRemoval>> {
         let read = self.read_key(SYSTEM_SET, &chore_key(bucket.incarnation, chore)).await?;
         Ok(read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok()))
+    }
+
+    pub async fn owes_removals(&self, bucket: &Bucket) -> Result<bool> {
+        let mut chores = Range::all(SYSTEM_SET, chore_key(bucket.incarnation, REMOVALS));
+        Ok(chores.next(self).await?.is_some())
     }
 
     /// Says what is `left` of it; it ends when nobody is owed.
@@ -209,8 +215,9 @@ fn lacking(
         let tab = Tab::of(object.kept);
         let mut owed = rules.owed(News::Existing { is_marker }, &object.key, Some(&covered.1));
         owed.retain(|target| !tab.owed.contains(target) && !tab.arrived.contains(target));
+        owed.retain(|target| !tab.is_replica || rules.hand_on(*target, object.modified_ms));
         let is_versioned = bucket.versioning_of(&object.key) == Versioning::Enabled;
-        if is_versioned && !tab.is_replica && !object.is_lost && !owed.is_empty() {
+        if is_versioned && !object.is_lost && !owed.is_empty() {
             lacking.push((object.key, name, owed));
         }
     }

@@ -94,6 +94,7 @@ fn rule(rule: &Element) -> Result<Rule, Failure> {
         sends_markers: is_on(rule.child("DeleteMarkerReplication"))?,
         sends_removals: is_on(rule.child("DeleteReplication"))?,
         sends_existing: is_on(rule.child("ExistingObjectReplication"))?,
+        hands_on_before_ms: None,
         sends_changes_of_replicas: is_on(
             criteria.and_then(|all| all.child("ReplicaModifications")),
         )?,

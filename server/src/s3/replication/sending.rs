@@ -87,7 +87,9 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         let (id, is_there) = self.find(&debt.name.to_string(), &debt.alias).await?;
         let (answer, bytes) = match (found, is_there) {
             (None, true) => return Ok(Sent::Arrived(0)),
-            (_, false) if debt.is_replica => return Ok(Sent::Void),
+            (_, false) if debt.is_replica && !self.rules.hand_on(self.target, debt.modified_ms) => {
+                return Ok(Sent::Void);
+            }
             (None, false) => {
                 let mut call = self.of_replica(Method::DELETE, &id, "")?;
                 call.set(MARKER, "true")?;

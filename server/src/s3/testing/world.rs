@@ -13,6 +13,7 @@ use basalt_net::wire::message::{Told, Topic};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use http::HeaderMap;
 use md5::{Digest, Md5};
 
@@ -47,7 +48,7 @@ pub(crate) struct World {
     pub(crate) directory: TestDirectory,
 }
 
-type Others = dyn Fn(&Errand) -> Option<outgoing::Response>;
+type Others = dyn Fn(&Errand) -> LocalBoxFuture<'static, Option<outgoing::Response>>;
 
 /// A request: method, target, headers, body.
 pub(crate) type Asked<'a> = (&'static str, &'a str, &'a [(&'a str, &'a str)], &'a [u8]);
@@ -142,7 +143,8 @@ impl World {
             let text = format!("{{\"of\":\"{question:?}\"}}");
             std::future::ready(Ok(text)).boxed_local()
         };
-        let others: Rc<RefCell<Box<Others>>> = Rc::new(RefCell::new(Box::new(|_| None)));
+        let others: Rc<RefCell<Box<Others>>> =
+            Rc::new(RefCell::new(Box::new(|_| std::future::ready(None).boxed_local())));
         let asked = Rc::clone(&others);
         let errands = Rc::new(move |mut errand: Errand| {
             let asked = Rc::clone(&asked);
@@ -156,7 +158,8 @@ impl World {
                     }
                     errand.body = body.into();
                 }
-                asked.borrow()(&errand).ok_or_else(|| {
+                let answer = asked.borrow()(&errand);
+                answer.await.ok_or_else(|| {
                     let (to, reason) = (errand.to.to_string(), "nobody is there".to_owned());
                     Unanswered { to, reason }
                 })
@@ -219,6 +222,14 @@ impl World {
     pub(crate) fn connect_to(
         &self,
         others: impl Fn(&Errand) -> Option<outgoing::Response> + 'static,
+    ) {
+        self.connect_to_slow(move |errand| std::future::ready(others(errand)).boxed_local());
+    }
+
+    /// As [`Self::connect_to`], where the server goes on until they have answered.
+    pub(crate) fn connect_to_slow(
+        &self,
+        others: impl Fn(&Errand) -> LocalBoxFuture<'static, Option<outgoing::Response>> + 'static,
     ) {
         *self.others.borrow_mut() = Box::new(others);
     }

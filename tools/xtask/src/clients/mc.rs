@@ -8,6 +8,7 @@ mod onlooking;
 mod operating;
 pub(crate) mod replicating;
 pub(crate) mod service;
+pub(crate) mod sites;
 
 use std::fs;
 

@@ -48,7 +48,7 @@ pub(crate) fn run(job: &Job<'_>, fleet: &mut Fleet, checks: &mut Checks) -> Resu
     Ok(())
 }
 
-fn wait_for(what: &str, is_so: impl Fn() -> Result<bool>) -> Result<()> {
+pub(super) fn wait_for(what: &str, is_so: impl Fn() -> Result<bool>) -> Result<()> {
     let began = Instant::now();
     while !is_so()? {
         ensure!(began.elapsed() < LIMIT, "waited in vain until {what}");

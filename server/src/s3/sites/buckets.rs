@@ -1,0 +1,208 @@
+//! Buckets as items, with what they are set to as fields; and the rules by which their versions go to the other sites.
+//!
+//! Invariants: a bucket that has a version is not removed, and none loses its lock. Rules and targets that an operator
+//! has set stay as they are.
+
+use std::time::Duration;
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+
+use super::League;
+use crate::events::{Kind, Version};
+use crate::identity::RemoteTarget;
+use crate::object::{Bucket, Error, Exempt, Versioning};
+use crate::replication::{ARN_PREFIX, Rule, Rules, TargetId, uuid};
+use crate::s3::configuration::Configuration;
+use crate::s3::error::{Code, Failure};
+use crate::s3::events::Occasion;
+use crate::s3::lock::words::lock_document;
+use crate::s3::request::check_bucket_name;
+use crate::s3::tagging::BUCKET_TAGS;
+use crate::s3::{Server, bucket_policy, encryption};
+use crate::sites::{Found, Life, POLICY, Values, fingerprint};
+
+pub(super) const LOCK: &str = "lock";
+pub(super) const ENCRYPTION: &str = "encryption";
+pub(super) const QUOTA: &str = "quota";
+pub(super) const TAGS: &str = "tags";
+const PUBLIC_ACCESS: &str = "public-access";
+/// Fields that are settings as they are kept.
+const SETTINGS: [(&str, &str); 3] = [
+    (PUBLIC_ACCESS, Configuration::PublicAccess.setting()),
+    (POLICY, bucket_policy::POLICY),
+    (TAGS, BUCKET_TAGS),
+];
+/// What the id of a rule for a site begins with; its deployment follows.
+const RULE_PREFIX: &str = "site-repl-";
+/// The removal of a bucket waits for those of its versions so often, and so long each time.
+const LOOKS: u32 = 50;
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+fn is_for_site(rule: &Rule) -> bool {
+    rule.id.starts_with(RULE_PREFIX)
+}
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    /// At a site a bucket keeps versions before anybody is told that it is there.
+    pub(in crate::s3) async fn ready_for_sites(&self, bucket: &str) -> Result<(), Failure> {
+        if self.is_site().await? {
+            self.store().set_versioning(bucket, Versioning::Enabled, Exempt::default()).await?;
+        }
+        Ok(())
+    }
+
+    pub(in crate::s3) async fn refuse_rules_at_site(&self) -> Result<(), Failure> {
+        let text = "This deployment replicates with other sites, which sets the replication rules of its buckets.";
+        if self.is_site().await? { Err(Failure::new(Code::InvalidRequest, text)) } else { Ok(()) }
+    }
+
+    /// What a bucket owes ends with it: the other sites would keep its versions, and so the bucket.
+    pub(in crate::s3) async fn await_removals_at_sites(&self, name: &str) -> Result<(), Failure> {
+        if !self.is_site().await? {
+            return Ok(());
+        }
+        let bucket = self.store().bucket(name).await?;
+        for _ in 0..LOOKS {
+            if !self.store().owes_removals(&bucket).await? {
+                return Ok(());
+            }
+            self.inner.runtime.sleep(LOOK_INTERVAL).await;
+        }
+        let text = "Another site still has versions that were removed here; try again when it has caught up.";
+        Err(Failure::new(Code::BucketNotEmpty, text))
+    }
+}
+
+impl<M: Mailbox, R: Runtime> League<'_, M, R> {
+    pub(super) async fn find_bucket(&self, name: &str) -> Result<Option<Found>, Failure> {
+        let store = self.server.store();
+        let bucket = match store.bucket(name).await {
+            Err(Error::NoSuchBucket) => return Ok(None),
+            bucket => bucket?,
+        };
+        let mut fields = vec![
+            (LOCK, bucket.lock.map(lock_document)),
+            (ENCRYPTION, bucket.encryption.as_ref().map(encryption::document)),
+            (QUOTA, bucket.quota_bytes.map(|bytes| bytes.to_string())),
+        ];
+        for (field, setting) in SETTINGS {
+            let kept = store.bucket_setting(name, setting).await?;
+            fields.push((field, kept.map(|text| String::from_utf8_lossy(&text).into_owned())));
+        }
+        let set = fields.into_iter().filter_map(|(field, value)| Some((field.to_owned(), value?)));
+        Ok(Some(Found { mark: bucket.incarnation.0, values: set.collect() }))
+    }
+
+    /// Answers its mark. What is left otherwise than `wanted` is noticed as done here, and so comes back to the others.
+    pub(super) async fn make_bucket(
+        &self,
+        name: &str,
+        found: Option<&Found>,
+        wanted: Option<&Values>,
+    ) -> Result<u64, Failure> {
+        let (server, store) = (self.server, self.server.store());
+        let announce = |kind| {
+            let nobody = (&Occasion::default(), &http::HeaderMap::new());
+            server.announce_of(nobody, (kind, name, b""), Version::default);
+        };
+        let (mark, wanted) = match (found, wanted) {
+            (None, None) => return Ok(0),
+            (Some(_), None) => {
+                match store.delete_bucket(name).await {
+                    Ok(()) => {
+                        announce(Kind::BucketRemoved);
+                        server.forget_targets(name).await;
+                    }
+                    Err(Error::BucketNotEmpty) => tracing::warn!(
+                        bucket = name,
+                        "another site has removed a bucket that has versions here: it stays, and is made there again"
+                    ),
+                    Err(error) => return Err(error.into()),
+                }
+                return Ok(0);
+            }
+            (Some(found), Some(wanted)) => (found.mark, wanted),
+            (None, Some(wanted)) => {
+                check_bucket_name(name)?;
+                let bucket = store.create_bucket(name).await?;
+                store.set_versioning(name, Versioning::Enabled, Exempt::default()).await?;
+                announce(Kind::BucketCreated);
+                (bucket.incarnation.0, wanted)
+            }
+        };
+        let differs = |field| found.and_then(|found| found.values.get(field)) != wanted.get(field);
+        let mut settings = SETTINGS;
+        // A block is there before the policy that it holds back, and goes after it.
+        if !wanted.contains_key(PUBLIC_ACCESS) {
+            settings.reverse();
+        }
+        for (field, setting) in settings.into_iter().filter(|(field, _)| differs(*field)) {
+            store
+                .set_bucket_setting(name, setting, wanted.get(field).cloned().map(Bytes::from))
+                .await?;
+        }
+        if differs(QUOTA) {
+            store.set_quota(name, wanted.get(QUOTA).and_then(|bytes| bytes.parse().ok())).await?;
+        }
+        if let Some(lock) = wanted.get(LOCK).filter(|_| differs(LOCK)) {
+            server.import_lock(name, lock.as_bytes()).await?;
+        }
+        match wanted.get(ENCRYPTION) {
+            _ if !differs(ENCRYPTION) => {}
+            Some(document) => server.set_encryption(name, document.as_bytes()).await?,
+            None => store.set_encryption(name, None, None).await?,
+        }
+        Ok(mark)
+    }
+
+    /// Gives a bucket a rule for each other site, and for none else. In another `life` it has other targets, which are
+    /// sent what is there already.
+    pub(super) async fn wire(&self, bucket: &Bucket, life: Option<Life>) -> Result<(), Failure> {
+        let (store, name) = (self.server.store(), &bucket.name);
+        if !self.others.is_empty() && bucket.versioning != Versioning::Enabled {
+            store.set_versioning(name, Versioning::Enabled, Exempt::default()).await?;
+        }
+        let before = store.replication(bucket).await?.map(|rules| rules.0.clone());
+        let before = before.unwrap_or_default();
+        let mut rules: Vec<Rule> = before.iter().filter(|one| !is_for_site(one)).cloned().collect();
+        let name_of = |target: TargetId| format!("{name}/{target}");
+        for (ticket, site) in &self.others {
+            let bits = u128::from(fingerprint(&(&self.own.ticket, ticket, life)));
+            let arn = format!("{ARN_PREFIX}:{}:{name}", uuid(bits << 64 | bits));
+            let id = TargetId::of_arn(&arn).expect("it was made here");
+            let target = site.address.target(name, self.own.access_key(), site.secret.clone());
+            let target = RemoteTarget { arn: arn.clone(), source: bucket.incarnation.0, ..target };
+            if self.server.identities().read(&name_of(id)).await?.as_ref() != Some(&target) {
+                self.server.change_kept(&name_of(id), |_| Ok(Some(target.clone()))).await?;
+            }
+            let is_free = |priority: &u32| rules.iter().all(|rule| rule.priority != *priority);
+            rules.push(Rule {
+                id: format!("{RULE_PREFIX}{}", site.address.deployment),
+                is_enabled: true,
+                priority: (1..u32::MAX).find(is_free).expect("rules are few"),
+                prefix: String::new(),
+                tags: Vec::new(),
+                arn,
+                target: id,
+                class: None,
+                sends_markers: true,
+                sends_removals: true,
+                sends_existing: true,
+                sends_changes_of_replicas: true,
+                hands_on_before_ms: Some(site.address.joined_ms)
+                    .filter(|joined_ms| *joined_ms > self.own.address.joined_ms),
+            });
+        }
+        if rules == before {
+            return Ok(());
+        }
+        let rules = Rules(rules);
+        store.set_replication(name, Some(&rules).filter(|rules| !rules.0.is_empty())).await?;
+        for former in before.iter().filter(|rule| !rules.targets().contains(&rule.target)) {
+            self.server.change_kept::<RemoteTarget>(&name_of(former.target), |_| Ok(None)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! The ledger of this site: an entry for each item that it has, had or was told of. What is done here is noticed by
+//! comparing the item with its entry, so no call has to tell of it, and a crash forgets nothing.
+//!
+//! Invariants: an entry is read before its item and written after it, on the condition that it is as it was read. What was
+//! done here is noticed before anything is taken over it. A deployment that is joined anew begins a new ledger.
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+
+use super::League;
+use crate::identity::{self, SealedEntry, Secret};
+use crate::object::Error;
+use crate::s3::error::Failure;
+use crate::sites::{Entry, Found, Item, Kind, Stamp, State, Summary};
+
+/// The value that holds the ticket and the summary of the ledger.
+pub(super) const SUMMARY: &str = "site-summary/own";
+
+fn read(sealed: &SealedEntry) -> Result<Entry, Failure> {
+    let (what, reason) = ("an entry of the ledger of sites".into(), "it has another form".into());
+    let unclear = |_| identity::Error::Unclear { what, reason }.into();
+    serde_json::from_str(sealed.text.reveal()).map_err(unclear)
+}
+
+impl<M: Mailbox, R: Runtime> League<'_, M, R> {
+    fn name_of(&self, item: &Item) -> String {
+        format!("{}/{:02x}/{}/{}", self.own.ticket, item.page(), item.kind as u8, item.name)
+    }
+
+    /// Shows those of a page, or all.
+    pub(super) async fn each_entry(
+        &self,
+        page: Option<u8>,
+        mut show: impl FnMut(Entry),
+    ) -> Result<(), Failure> {
+        let page = page.map(|page| format!("{page:02x}/")).unwrap_or_default();
+        let (beginning, mut outcome) = (format!("{}/{page}", self.own.ticket), Ok(()));
+        let each = |_, sealed| match read(&sealed) {
+            Ok(entry) => show(entry),
+            Err(failure) => outcome = Err(failure),
+        };
+        self.server.identities().each_opened(&beginning, each).await?;
+        outcome
+    }
+
+    async fn write(&self, before: &Entry, entry: Entry) -> Result<Entry, Failure> {
+        if *before != entry {
+            let text = Secret::new(serde_json::to_string(&entry).expect("texts and numbers"));
+            let change = |held: Option<SealedEntry>| {
+                let held = held.as_ref().map(read).transpose()?;
+                match held.unwrap_or_else(|| Entry::blank(entry.item.clone())) == *before {
+                    true => Ok(Some(SealedEntry { text: text.clone() })),
+                    false => Err(Error::Conflict.into()),
+                }
+            };
+            self.server.change_kept(&self.name_of(&entry.item), change).await?;
+        }
+        Ok(entry)
+    }
+
+    /// The entry, with what was done to the item here.
+    pub(super) async fn notice(&self, item: &Item) -> Result<Entry, Failure> {
+        let held = self.server.identities().read(&self.name_of(item)).await?;
+        let before = held.as_ref().map(read).transpose()?;
+        let before = before.unwrap_or_else(|| Entry::blank(item.clone()));
+        let found: Option<Found> = match item.kind {
+            Kind::Bucket => self.find_bucket(&item.name).await?,
+            _ => self.find_identity(item).await?,
+        };
+        let runtime = &self.server.inner.runtime;
+        let stamp = Stamp(runtime.wall().0, runtime.random_u64() as u32);
+        self.write(&before, before.noticing(found.as_ref(), self.own.is_newcomer, stamp)).await
+    }
+
+    /// Makes the item what it is by this site's account and `theirs` together.
+    pub(super) async fn take(&self, item: &Item, theirs: &State) -> Result<(), Failure> {
+        let mut entry = self.notice(item).await?;
+        let state = entry.state.as_ref().map_or(theirs.clone(), |ours| ours.merged(theirs));
+        if !state.life.is_over && entry.state.as_ref().is_none_or(|ours| ours.life != state.life) {
+            entry =
+                self.write(&entry, Entry { expected: Some(state.life), ..entry.clone() }).await?;
+        }
+        let (found, values) = (entry.found(), state.values());
+        let mark = match item.kind {
+            Kind::Bucket => self.make_bucket(&item.name, found.as_ref(), values.as_ref()).await?,
+            _ => {
+                let wanted = values.map(|values| Found { mark: state.life.birth, values });
+                if wanted != found {
+                    self.make_identity(&entry, wanted.as_ref()).await?;
+                }
+                state.life.birth
+            }
+        };
+        let taken = Entry { item: item.clone(), state: Some(state), mark, expected: None };
+        self.write(&entry, taken).await.map(drop)
+    }
+
+    /// As the keeper has written it last.
+    pub(super) async fn summary(&self) -> Result<Summary, Failure> {
+        let kept = self.server.store().value(SUMMARY).await?.unwrap_or_default();
+        let (ticket, summary): (String, Summary) =
+            serde_json::from_slice(&kept).unwrap_or_default();
+        Ok(if ticket == self.own.ticket { summary } else { Summary::new() })
+    }
+
+    pub(super) async fn write_summary(&self, summary: &Summary) -> Result<(), Failure> {
+        let text = serde_json::to_vec(&(&self.own.ticket, summary)).expect("numbers");
+        let before = self.server.store().value_to_change(SUMMARY).await?;
+        if before.bytes.as_deref() != Some(&text[..]) {
+            self.server.store().change_value(before, Some(text.into())).await?;
+        }
+        Ok(())
+    }
+}
