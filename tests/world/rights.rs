@@ -13,9 +13,10 @@ use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
 use basalt_server::environment::Environment;
 use basalt_server::identity::{
-    AccessKey, Group, Identities, Kept, NamedPolicy, Rights, Secret, Subject, User, WrappingKeys,
+    AccessKey, Group, Identities, Kept, NamedPolicy, Rights, Secret, Subject, User,
 };
 use basalt_server::settings::Basis;
+use basalt_server::wrapping::WrappingKeys;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
