@@ -44,6 +44,8 @@ impl Item {
 pub struct Life {
     /// 0 for what a newcomer has brought along.
     pub number: u64,
+    /// Of what was brought along: the greater, the earlier its site has joined. Otherwise 0.
+    pub seniority: u64,
     /// Tells apart those that were made at several sites at once.
     pub birth: u64,
     pub is_over: bool,
@@ -147,22 +149,23 @@ impl Entry {
         Some(Found { mark: self.mark, values: self.state.as_ref()?.values()? })
     }
 
-    /// With what was done to the item here.
-    pub fn noticing(&self, found: Option<&Found>, is_brought_along: bool, stamp: Stamp) -> Self {
+    /// With what was done to the item here, by a site that is a newcomer since `joined_ms` or is none.
+    pub fn noticing(&self, found: Option<&Found>, joined_ms: Option<u64>, stamp: Stamp) -> Self {
         let anew = |life| State { life, fields: BTreeMap::new() };
         let Some(found) = found else {
             let state = self.state.as_ref().map(|state| anew(Life { is_over: true, ..state.life }));
             return Self { state, ..self.clone() };
         };
         let is_meant = |life: &Life| self.item.kind == Kind::Bucket || life.birth == found.mark;
-        let born = |number| anew(Life { number, birth: found.mark, is_over: false });
+        let born =
+            |number, seniority| anew(Life { number, seniority, birth: found.mark, is_over: false });
         let (mut state, expected) = match (&self.state, self.expected.filter(is_meant)) {
             (Some(state), _) if !state.life.is_over && self.mark == found.mark => {
                 (state.clone(), self.expected)
             }
             (_, Some(expected)) => (anew(expected), None),
-            (Some(state), None) => (born(state.life.number.saturating_add(1)), None),
-            (None, None) => (born(u64::from(!is_brought_along)), None),
+            (Some(state), None) => (born(state.life.number.saturating_add(1), 0), None),
+            (None, None) => (joined_ms.map_or(born(1, 0), |joined_ms| born(0, !joined_ms)), None),
         };
         state.change_to(&found.values, stamp);
         Self { item: self.item.clone(), state: Some(state), mark: found.mark, expected }
@@ -178,7 +181,7 @@ mod tests {
 
     fn after(entry: &Entry, mark: u64, values: &[(&str, &str)], at: u64) -> Entry {
         let values = values.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        entry.noticing(Some(&Found { mark, values }), false, Stamp(at, 0))
+        entry.noticing(Some(&Found { mark, values }), None, Stamp(at, 0))
     }
 
     fn blank() -> Entry {
@@ -191,7 +194,7 @@ mod tests {
         let entries = [
             after(&first, 1, &[(SECRET, "b"), (POLICY, "q")], 9),
             after(&first, 1, &[(SECRET, "c")], 2),
-            first.noticing(None, false, Stamp(3, 0)),
+            first.noticing(None, None, Stamp(3, 0)),
             after(&blank(), 2, &[(SECRET, "d")], 4),
             first,
         ];
@@ -214,7 +217,7 @@ mod tests {
         let expected = theirs.state.as_ref().map(|state| state.life);
         let ours = Entry { expected, ..after(&blank(), 1, &[(SECRET, "ours")], 1) };
         let ours = after(&ours, 2, &[(SECRET, "theirs")], 9).state.expect("noticed");
-        let removed = theirs.noticing(None, false, Stamp(2, 0)).state.expect("noticed");
+        let removed = theirs.noticing(None, None, Stamp(2, 0)).state.expect("noticed");
         assert_eq!(ours.merged(&removed).values(), None);
     }
 }

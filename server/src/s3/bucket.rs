@@ -19,7 +19,7 @@ use super::watch::Watch;
 use super::xml::{self, Writer};
 use super::{Server, date, lock};
 use crate::events::{Kind, Version};
-use crate::object::{Bucket, Error, Tags, Versioning};
+use crate::object::{Bucket, Error, Exempt, Tags, Versioning};
 use crate::policy::Action;
 
 /// ListBuckets tells at most so many at once.
@@ -125,6 +125,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if ownership == Some(Ownership::BucketOwnerEnforced) && gives_to_others(&request.headers) {
             return Err(Failure::of(Code::InvalidBucketAcl));
         }
+        let is_site = self.is_site().await?;
         if let Err(error) = self.store().create_bucket_with(name, lock).await {
             // To whom a bucket is nothing, it is somebody else's.
             let is_others = error == Error::BucketExists && !self.may_see(&mut asker, name).await?;
@@ -135,7 +136,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             });
         }
         self.announce(request, Kind::BucketCreated, Version::default);
-        self.ready_for_sites(name).await?;
+        // At a site it keeps versions before anybody is told that it is there.
+        if is_site {
+            self.store().set_versioning(name, Versioning::Enabled, Exempt::default()).await?;
+        }
         // Cut off in between, the bucket is there without: nobody was told that it has them.
         if !tags.is_empty() {
             self.store().set_bucket_setting(name, BUCKET_TAGS, kept_of_bucket(&tags)).await?;

@@ -58,7 +58,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(self.identities().read(Membership::OWN).await?)
     }
 
-    async fn is_site(&self) -> Result<bool, Failure> {
+    pub(super) async fn is_site(&self) -> Result<bool, Failure> {
         Ok(self.membership().await?.is_some_and(|own| !own.has_left))
     }
 

@@ -59,7 +59,7 @@ pub fn invitations(
         let Some(membership) = &told.membership else { continue };
         if Some(&membership.league) != league.as_ref() || removed.contains(&membership.ticket) {
             return Err(format!(
-                "{name} has other sites, or was removed while it was away; run `mc admin replicate rm --all --force` there first"
+                "{name} has other sites, or was removed while it was away; remove it there first, by `mc admin replicate rm {name} {name} --force`"
             ));
         }
         let mut others = told.others.iter().filter(|(ticket, _)| !removed.contains(*ticket));

@@ -97,6 +97,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         is_update: bool,
     ) -> Result<String, Failure> {
         self.store().require_all_upgraded("replication")?;
+        self.refuse_rules_at_site().await?;
         check_bucket_name(&target.bucket)?;
         let others = self.targets_of(bucket).await?;
         let leads_there = |other: &RemoteTarget| {

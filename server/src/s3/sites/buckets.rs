@@ -40,21 +40,20 @@ const RULE_PREFIX: &str = "site-repl-";
 const LOOKS: u32 = 50;
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
+const REMOVALS_OWED: &str =
+    "Another site still has versions that were removed here; try again when it has caught up.";
+const NOT_PUBLIC: &[u8] =
+    b"<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls>\
+    <IgnorePublicAcls>true</IgnorePublicAcls><BlockPublicPolicy>true</BlockPublicPolicy>\
+    <RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
+
 fn is_for_site(rule: &Rule) -> bool {
     rule.id.starts_with(RULE_PREFIX)
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// At a site a bucket keeps versions before anybody is told that it is there.
-    pub(in crate::s3) async fn ready_for_sites(&self, bucket: &str) -> Result<(), Failure> {
-        if self.is_site().await? {
-            self.store().set_versioning(bucket, Versioning::Enabled, Exempt::default()).await?;
-        }
-        Ok(())
-    }
-
     pub(in crate::s3) async fn refuse_rules_at_site(&self) -> Result<(), Failure> {
-        let text = "This deployment replicates with other sites, which sets the replication rules of its buckets.";
+        let text = "This deployment replicates with other sites, which sets the replication rules of its buckets, and their targets.";
         if self.is_site().await? { Err(Failure::new(Code::InvalidRequest, text)) } else { Ok(()) }
     }
 
@@ -70,8 +69,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             self.inner.runtime.sleep(LOOK_INTERVAL).await;
         }
-        let text = "Another site still has versions that were removed here; try again when it has caught up.";
-        Err(Failure::new(Code::BucketNotEmpty, text))
+        Err(Failure::new(Code::BucketNotEmpty, REMOVALS_OWED))
     }
 }
 
@@ -109,16 +107,29 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         };
         let (mark, wanted) = match (found, wanted) {
             (None, None) => return Ok(0),
-            (Some(_), None) => {
+            (Some(found), None) => {
+                if store.owes_removals(&store.bucket(name).await?).await? {
+                    return Err(Failure::new(Code::BucketNotEmpty, REMOVALS_OWED));
+                }
                 match store.delete_bucket(name).await {
                     Ok(()) => {
                         announce(Kind::BucketRemoved);
                         server.forget_targets(name).await;
                     }
-                    Err(Error::BucketNotEmpty) => tracing::warn!(
-                        bucket = name,
-                        "another site has removed a bucket that has versions here: it stays, and is made there again"
-                    ),
+                    Err(Error::BucketNotEmpty) => {
+                        // Its policy went with it at the other site, and is not to open it to everybody there again.
+                        let is_blocked = found.values.contains_key(POLICY);
+                        if is_blocked {
+                            server
+                                .configure_bucket(name, Configuration::PublicAccess, NOT_PUBLIC)
+                                .await?;
+                        }
+                        tracing::warn!(
+                            bucket = name,
+                            public_access_blocked = is_blocked,
+                            "another site has removed a bucket that has versions here: it stays, and is made there again"
+                        );
+                    }
                     Err(error) => return Err(error.into()),
                 }
                 return Ok(0);

@@ -11,6 +11,7 @@ use basalt_net::mailbox::Mailbox;
 use super::League;
 use crate::identity::{AccessKey, Group, Kept, NamedPolicy, Secret, Sessions, User};
 use crate::object::Error;
+use crate::policy::BUILTIN;
 use crate::s3::error::{Code, Failure};
 use crate::sites::{Entry, Found, Item, Kind, SECRET, Values, fingerprint};
 
@@ -164,12 +165,38 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         self.server.change_kept(&entry.item.name, change).await
     }
 
+    /// Fails where it gets a policy or a group that this site has not heard of yet: that may deny what the others allow.
+    async fn check_references(&self, entry: &Entry, wanted: &Found) -> Result<(), Failure> {
+        let before = entry.found().map(|found| found.values).unwrap_or_default();
+        for (kind, prefix) in [(Kind::Policy, ATTACHED), (Kind::Group, MEMBER)] {
+            for name in names(&wanted.values, prefix) {
+                let is_built_in =
+                    kind == Kind::Policy && BUILTIN.iter().any(|(one, _)| *one == name);
+                if is_built_in || before.contains_key(&format!("{prefix}{name}")) {
+                    continue;
+                }
+                let item = Item { kind, name };
+                if self.entry(&item).await?.state.is_none() {
+                    let text = format!(
+                        "{kind:?} {} has not come; where there is none, take that name away.",
+                        item.name
+                    );
+                    return Err(Failure::new(Code::InvalidRequest, text));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// It binds when identities are published.
     pub(super) async fn make_identity(
         &self,
         entry: &Entry,
         wanted: Option<&Found>,
     ) -> Result<(), Failure> {
+        if let Some(wanted) = wanted.filter(|wanted| wanted.values.contains_key(ENABLED)) {
+            self.check_references(entry, wanted).await?;
+        }
         let updated_ms = self.server.inner.runtime.wall().0;
         match entry.item.kind {
             Kind::Policy => {
@@ -228,7 +255,13 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         }
         self.remove_keys(name).await?;
         self.server.change_kept::<Sessions>(name, |_| Ok(None)).await?;
-        self.replace(entry, of_user, user).await?;
+        // Whatever the former one has changed of itself meanwhile.
+        let exchange =
+            |held: Option<User>| match held.and_then(|held| held.birth) == Some(entry.mark) {
+                true => Ok(user.clone()),
+                false => Err(Error::Conflict.into()),
+            };
+        self.server.change_kept(name, exchange).await?;
         self.remove_keys(name).await
     }
 

@@ -102,22 +102,8 @@ impl Keeper {
         if league.others.is_empty() {
             return Ok(());
         }
-        self.notice_identities(&league).await?;
-        self.notice_buckets(&league).await?;
-        if league.own.is_newcomer {
-            let settle = |held: Option<Membership>| {
-                let is_other = |held: &Membership| held.ticket != league.own.ticket;
-                Ok(held.map(|held| Membership {
-                    is_newcomer: held.is_newcomer && is_other(&held),
-                    ..held
-                }))
-            };
-            server.change_kept(Membership::OWN, settle).await?;
-            league.own.is_newcomer = false;
-        }
-        if self.is_stale {
-            self.read_ledger(&league, |_| {}).await?;
-        }
+        // Whatever fails here, what the others have taken away is heard.
+        let noticed = self.notice(&mut league).await;
         for (ticket, site) in &league.others {
             let mut link = self.links.remove(ticket).unwrap_or_default();
             let now = server.inner.runtime.now();
@@ -135,7 +121,30 @@ impl Keeper {
             }
             self.links.insert(ticket.clone(), link);
         }
-        Ok(())
+        noticed
+    }
+
+    async fn notice<M: Mailbox, R: Runtime>(
+        &mut self,
+        league: &mut League<'_, M, R>,
+    ) -> Result<(), Failure> {
+        let of_identities = self.notice_identities(league).await;
+        self.notice_buckets(league).await?;
+        if league.own.is_newcomer && of_identities.is_ok() {
+            let settle = |held: Option<Membership>| {
+                let is_other = |held: &Membership| held.ticket != league.own.ticket;
+                Ok(held.map(|held| Membership {
+                    is_newcomer: held.is_newcomer && is_other(&held),
+                    ..held
+                }))
+            };
+            league.server.change_kept(Membership::OWN, settle).await?;
+            league.own.is_newcomer = false;
+        }
+        if self.is_stale {
+            self.read_ledger(league, |_| {}).await?;
+        }
+        of_identities
     }
 
     /// Shows all entries, and makes their summary.
@@ -179,13 +188,15 @@ impl Keeper {
             noted.extend(found.map(|found| (entry.item.clone(), fingerprint(&found))));
         };
         self.read_ledger(league, note).await?;
+        // One that fails keeps no other from being told.
+        let mut outcome = Ok(());
         for items in league.changed_identities(noted).await?.chunks(ITEMS_IN_FLIGHT) {
             self.is_stale = true;
             let noticed = join_all(items.iter().map(|item| league.notice(item))).await;
-            noticed.into_iter().try_for_each(|noticed| noticed.map(drop))?;
+            outcome = outcome.and(noticed.into_iter().try_for_each(|noticed| noticed.map(drop)));
         }
-        self.compared = Some((revision, now));
-        Ok(())
+        self.compared = outcome.is_ok().then_some((revision, now));
+        outcome
     }
 
     async fn notice_buckets<M: Mailbox, R: Runtime>(

@@ -10,11 +10,14 @@ use basalt_net::mailbox::Mailbox;
 use super::League;
 use crate::identity::{self, SealedEntry, Secret};
 use crate::object::Error;
-use crate::s3::error::Failure;
+use crate::s3::error::{Code, Failure};
 use crate::sites::{Entry, Found, Item, Kind, Stamp, State, Summary};
 
 /// The value that holds the ticket and the summary of the ledger.
 pub(super) const SUMMARY: &str = "site-summary/own";
+
+/// Times that an item is taken which is changed here meanwhile.
+const RACES_MAX: usize = 16;
 
 fn read(sealed: &SealedEntry) -> Result<Entry, Failure> {
     let (what, reason) = ("an entry of the ledger of sites".into(), "it has another form".into());
@@ -58,22 +61,37 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         Ok(entry)
     }
 
+    pub(super) async fn entry(&self, item: &Item) -> Result<Entry, Failure> {
+        let held = self.server.identities().read(&self.name_of(item)).await?;
+        Ok(held.as_ref().map(read).transpose()?.unwrap_or_else(|| Entry::blank(item.clone())))
+    }
+
     /// The entry, with what was done to the item here.
     pub(super) async fn notice(&self, item: &Item) -> Result<Entry, Failure> {
-        let held = self.server.identities().read(&self.name_of(item)).await?;
-        let before = held.as_ref().map(read).transpose()?;
-        let before = before.unwrap_or_else(|| Entry::blank(item.clone()));
+        let before = self.entry(item).await?;
         let found: Option<Found> = match item.kind {
             Kind::Bucket => self.find_bucket(&item.name).await?,
             _ => self.find_identity(item).await?,
         };
         let runtime = &self.server.inner.runtime;
         let stamp = Stamp(runtime.wall().0, runtime.random_u64() as u32);
-        self.write(&before, before.noticing(found.as_ref(), self.own.is_newcomer, stamp)).await
+        let joined_ms = self.own.is_newcomer.then_some(self.own.address.joined_ms);
+        self.write(&before, before.noticing(found.as_ref(), joined_ms, stamp)).await
     }
 
     /// Makes the item what it is by this site's account and `theirs` together.
     pub(super) async fn take(&self, item: &Item, theirs: &State) -> Result<(), Failure> {
+        // A user wins no time against what is said of it by changing its secret.
+        for _ in 1..RACES_MAX {
+            match self.take_once(item, theirs).await {
+                Err(failure) if failure.code == Code::OperationAborted => {}
+                outcome => return outcome,
+            }
+        }
+        self.take_once(item, theirs).await
+    }
+
+    async fn take_once(&self, item: &Item, theirs: &State) -> Result<(), Failure> {
         let mut entry = self.notice(item).await?;
         let state = entry.state.as_ref().map_or(theirs.clone(), |ours| ours.merged(theirs));
         if !state.life.is_over && entry.state.as_ref().is_none_or(|ours| ours.life != state.life) {

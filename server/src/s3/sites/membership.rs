@@ -161,7 +161,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             );
         }
         let detail = format!(
-            "Not told: {}. A site that stays learns it from the others that stay; at one that is removed, or left alone, run `mc admin replicate rm --all --force`.",
+            "Not told: {}. A site that stays learns it from the others that stay; at one that is removed, or left alone, repeat the command with the names of those that are removed.",
             untold.join(", ")
         );
         // Of the removal of all `mc` shows nothing but a refusal.

@@ -153,3 +153,55 @@ fn a_removed_site_is_shut_out_also_where_the_removal_was_not_heard() {
     let told = sites.add(0, &[0, 1, 2]);
     assert!(told.document["Message"].to_string().contains("removed while"), "{told:?}");
 }
+
+#[test]
+fn nobody_gets_a_right_before_the_denial_that_goes_with_it() {
+    let sites = Sites::joined(2);
+    let denial = br#"{"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "Action": "s3:DeleteObject", "Resource": "*"}]}"#;
+    let add_denial =
+        || sites.call_as(0, ROOTS[0], ("PUT", "add-canned-policy?name=denial"), denial).is_done();
+    sites.is_stopped[0].set(true);
+    add_denial();
+    sites.put_writer(0, ANN);
+    sites.map(0, "attach", "denial", "ann");
+    // As for a round that has gone by the policies before it was made.
+    let (world, store) = (&sites.worlds[0], sites.worlds[0].store.clone());
+    world.simulation.block_on(&world.runtime, async move {
+        let before = store.value_to_change("policy/denial").await.expect("all is well");
+        store.change_value(before, None).await.expect("nobody else");
+    });
+    sites.is_stopped[0].set(false);
+    sites.settle();
+    assert!(!sites.let_in(ANN)[1]);
+    add_denial();
+    sites.settle();
+    assert_eq!(sites.let_in(ANN), [true; 2]);
+}
+
+#[test]
+fn a_site_hears_of_removals_while_it_cannot_read_one_of_its_own_groups() {
+    let sites = with_ann(2);
+    let (world, store) = (&sites.worlds[1], sites.worlds[1].store.clone());
+    let identities = world.server().identities().clone();
+    world.simulation.block_on(&world.runtime, async move {
+        let before = store.value_to_change("group/unreadable").await.expect("all is well");
+        store.change_value(before, Some("no document".into())).await.expect("nobody else");
+        identities.publish().await.expect("all is well");
+    });
+    sites.call(0, "DELETE", "remove-user?accessKey=ann").is_done();
+    sites.settle();
+    assert_eq!(sites.let_in(ANN), [false; 2]);
+}
+
+#[test]
+fn what_a_newcomer_brings_does_not_replace_what_an_earlier_one_has_brought() {
+    let sites = Sites::new(3);
+    let namesake = ("ann", "of-the-newcomer");
+    sites.put_writer(1, ANN);
+    sites.add(0, &[0, 1]).is_done();
+    sites.settle();
+    sites.put_writer(2, namesake);
+    sites.add(0, &[0, 1, 2]).is_done();
+    sites.settle();
+    assert_eq!([ANN, namesake].map(|who| sites.let_in(who)), [[true; 3], [false; 3]]);
+}

@@ -176,3 +176,23 @@ fn a_site_that_is_restored_catches_up_and_takes_nobody_back() {
     sites.settle();
     assert_eq!([ANN, bob].map(|who| sites.let_in(who)), [[false; 2], [true; 2]]);
 }
+
+#[test]
+fn a_public_bucket_that_comes_back_is_not_public() {
+    let sites = Sites::joined(2);
+    assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);
+    assert_eq!(sites.s3(0, "PUT", "/bucket?policy", PUBLIC).status, 204);
+    sites.settle();
+    sites.apart(|| {
+        assert_eq!(sites.s3(0, "DELETE", "/bucket", b"").status, 204);
+        assert_eq!(sites.s3(1, "PUT", "/bucket/key", b"data").status, 200);
+    });
+    sites.settle();
+    for (site, world) in sites.worlds.iter().enumerate() {
+        assert_eq!(sites.s3(site, "GET", "/bucket/key", b"").text(), "data");
+        assert_eq!(world.ask_unsigned("GET", "/bucket/key", &[], b"").status, 403);
+    }
+    let target = json!({"endpoint": "other.test", "targetbucket": "bucket", "type": "replication"});
+    let set = ("PUT", "set-remote-target?bucket=bucket&update=true");
+    sites.call_sealed(0, set, &target).is(400, "InvalidRequest");
+}
