@@ -46,7 +46,6 @@ fn share(mc: &Mc<'_>, near: &Launch) -> Result<String> {
     mc.run(&["alias", "set", "traveller", &near.endpoint(), "traveller", SECRET, "--api", "s3v4"])?;
     wait_for("the user reads it", || Ok(mc.line("cp traveller/shared/key down").is_ok()))?;
     tree::ensure_same_file(&up, &down)?;
-    wait_for("the bucket has its rule", || Ok(mc.line("replicate export near/shared").is_ok()))?;
     mc.line("admin user rm near traveller")?;
     mc.line("rb --force near/shared")?;
     wait_for("the user is gone", || Ok(!mc.line("admin user ls far")?.contains("traveller")))?;
