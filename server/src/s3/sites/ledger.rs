@@ -109,8 +109,14 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
                 state.life.birth
             }
         };
+        let life = state.life;
         let taken = Entry { item: item.clone(), state: Some(state), mark, expected: None };
-        self.write(&entry, taken).await.map(drop)
+        self.write(&entry, taken).await?;
+        // Versions come at once, and the removal of one is owed only under a rule.
+        if item.kind == Kind::Bucket && !life.is_over {
+            self.wire(&self.server.store().bucket(&item.name).await?, Some(life)).await?;
+        }
+        Ok(())
     }
 
     /// As the keeper has written it last.
