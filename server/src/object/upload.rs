@@ -4,7 +4,9 @@
 //! Their names begin with the object's, a zero byte (no name has one) and the upload id, whose
 //! first bytes tell when the upload began: keys of uploads are in order of name, then of time.
 
+mod assembly;
 pub(super) mod checksums;
+mod completion;
 pub(super) mod family;
 pub(super) mod multipart;
 pub(super) mod parts;

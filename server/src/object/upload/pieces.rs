@@ -16,7 +16,7 @@ use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join;
 
-use super::multipart::Outcome;
+use super::assembly::Outcome;
 use crate::object::api::{Checksum, NewUpload, PartName, Put, Source, Sums, Written};
 use crate::object::error::{Result, SourceError};
 use crate::object::payload::stage::Whole;
