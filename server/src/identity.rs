@@ -5,6 +5,7 @@
 //! rest ([`keys`]). Every core remembers whom it looked up, for as long as nothing changes: [`known`] says how a
 //! change binds everywhere before it is acknowledged.
 
+mod directory;
 mod guest;
 mod kept;
 mod keys;

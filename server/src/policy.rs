@@ -16,7 +16,7 @@ mod principal;
 mod written;
 
 pub use action::{Action, Scope};
-pub use builtin::BUILTIN;
+pub use builtin::{BUILTIN, DENIAL};
 pub use document::{Effect, Home, POLICY_BYTES_MAX};
 pub use flaw::Flaw;
 pub use json::Json;

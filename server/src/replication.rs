@@ -11,6 +11,8 @@ use crate::object::Tags;
 
 /// What the ARN of a target begins with; its region, a UUID and its bucket follow.
 pub const ARN_PREFIX: &str = "arn:minio:replication:";
+/// What the id of a rule for a site begins with; its deployment follows.
+pub const SITE_RULE_PREFIX: &str = "site-repl-";
 
 /// Tells the targets of one bucket apart: the first eight digits of the UUID in the ARN.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -41,7 +43,7 @@ pub fn uuid(bits: u128) -> String {
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|group| &digits[group]).join("-")
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Rules(pub Vec<Rule>);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -80,6 +82,10 @@ pub enum News {
 }
 
 impl Rule {
+    pub fn is_for_site(&self) -> bool {
+        self.id.starts_with(SITE_RULE_PREFIX)
+    }
+
     fn holds(&self, key: &[u8], tags: Option<&Tags>) -> bool {
         let has_tags = |tags: &Tags| self.tags.iter().all(|tag| tags.contains(tag));
         self.is_enabled && key.starts_with(self.prefix.as_bytes()) && tags.is_none_or(has_tags)
@@ -102,6 +108,11 @@ impl Rules {
     /// All that a rule names, be it disabled.
     pub fn targets(&self) -> Targets {
         self.0.iter().map(|rule| rule.target).collect()
+    }
+
+    /// Those that are other sites.
+    pub fn sites(&self) -> Targets {
+        self.0.iter().filter(|rule| rule.is_for_site()).map(|rule| rule.target).collect()
     }
 
     /// Without `tags` only prefixes are asked about.

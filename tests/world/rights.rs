@@ -15,6 +15,7 @@ use basalt_server::environment::Environment;
 use basalt_server::identity::{
     AccessKey, Group, Identities, Kept, NamedPolicy, Rights, Secret, Subject, User,
 };
+use basalt_server::policy::{Action, Caller, Question, Resource, Verdict, decide};
 use basalt_server::settings::Basis;
 use basalt_server::wrapping::WrappingKeys;
 use futures_channel::oneshot;
@@ -93,8 +94,12 @@ async fn write(known: &Known, bar: Option<Bar>) -> bool {
         && set(known, USER, unless(Bar::Removed).then_some(user)).await
 }
 
-fn has_policy(subject: &Subject) -> bool {
-    !matches!(&subject.rights, Rights::Of(policies) if policies.is_empty())
+fn may_read(subject: &Subject) -> bool {
+    let Rights::Of(policies) = &subject.rights else { return true };
+    let (caller, facts) = (&Caller::User(subject.name.clone()), &subject.facts);
+    let (action, resource) = (Action::GetObject, Resource::Object("bucket", "key"));
+    let question = Question { caller, action, resource, facts };
+    decide(policies.iter().map(Rc::as_ref), &question) == Verdict::Allowed
 }
 
 #[derive(Default)]
@@ -204,7 +209,7 @@ async fn look_forever(world: SimRuntime, shared: Rc<Shared>, door: Rc<Door>, mut
         }
         let mut came = door.came.borrow_mut();
         came.judged += 1;
-        if found.is_some_and(|subject| has_policy(&subject)) != is_let_in {
+        if found.is_some_and(|subject| may_read(&subject)) != is_let_in {
             let after_ms = began.since(since).as_millis();
             came.wrong.push(format!("let in: {}, {after_ms} ms after the contrary", !is_let_in));
         }

@@ -2,7 +2,8 @@
 //! has: one that is derived from the root credentials, or the operator's own (`MINIO_KMS_SECRET_KEY`).
 //!
 //! Where a node starts with other credentials, and is told the former ones, a new key is made, every secret is sealed
-//! anew, and the old key is forgotten ([`Identities::renew_keys`]): who knows the former credentials reads nothing.
+//! anew, and the old key is forgotten ([`Identities::renew_keys`]): the former credentials open nothing that is kept.
+//! Superseded records are not wiped from drives.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -104,6 +104,12 @@ impl Kept for Site {
     }
 }
 
+impl Subject {
+    pub fn is_site(&self) -> bool {
+        self.guest.is_none() && self.name.starts_with(Site::FOLDER)
+    }
+}
+
 /// An entry of the ledger. It may hold a secret, and is sealed whole.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SealedEntry {
@@ -128,7 +134,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         let Some(site) = self.read::<Site>(ticket).await? else { return Ok(None) };
         let rights = Rights::Of(vec![Rc::new(parse("of sites", RIGHTS)?)]);
         let owner = Owner { name: super::name_of::<Site>(ticket), rights, guest: None };
-        Ok(Some(owner.by(site.secret, None, None)))
+        Ok(Some(owner.by(site.secret)))
     }
 
     /// Shows those of a kind whose names begin so, with their secrets, one at a time.

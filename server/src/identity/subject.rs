@@ -1,7 +1,8 @@
 //! Somebody who asks by an access key, with everything that has a say about what he may do.
 //!
-//! A user has its own policies and those of its groups. A further key of a user, or of root, has what its parent has,
-//! and may have a policy that has to allow things as well. The parent may be a guest.
+//! A user has its own policies and those of its groups; while one of these is switched off it may do nothing. A further
+//! key of a user, or of root, has what its parent has, and may have a policy that has to allow things as well. The parent
+//! may be a guest.
 
 use std::rc::Rc;
 
@@ -10,7 +11,7 @@ use basalt_net::mailbox::Mailbox;
 use futures_util::future::try_join;
 
 use super::{AccessKey, Error, Group, Identities, NamedPolicy, Result, Secret, User};
-use crate::policy::{BUILTIN, Facts, Home, Policy};
+use crate::policy::{BUILTIN, DENIAL, Facts, Home, Name, Policy};
 use crate::sign_in::Guest;
 
 #[derive(Debug)]
@@ -38,16 +39,24 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// As which it asks by one of its keys.
-    pub(super) fn by(
+    /// As which it asks by its own secret.
+    pub(super) fn by(self, secret: Secret) -> Subject {
+        let Self { name, rights, guest } = self;
+        let facts = guest.as_ref().map(|guest| guest.facts()).unwrap_or_default();
+        Subject { name, secret, rights, bounds: None, expires_ms: None, guest, facts }
+    }
+
+    /// As which it asks by an access key or by temporary credentials, which policies tell from its own secret.
+    pub(super) fn by_further(
         self,
         secret: Secret,
         bounds: Option<Rc<Policy>>,
         expires_ms: Option<u64>,
     ) -> Subject {
-        let Self { name, rights, guest } = self;
-        let facts = guest.as_ref().map(|guest| guest.facts()).unwrap_or_default();
-        Subject { name, secret, rights, bounds, expires_ms, guest, facts }
+        let kind = if matches!(self.rights, Rights::All) { "Account" } else { "AssumedRole" };
+        let mut subject = Subject { bounds, expires_ms, ..self.by(secret) };
+        subject.facts.set_text(Name::PrincipalType, kind);
+        subject
     }
 }
 
@@ -73,7 +82,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
                 false => return Ok(None),
             };
             let owner = Owner { name: access_key.to_owned(), rights, guest: None };
-            return Ok(Some(owner.by(user.secret, None, None)));
+            return Ok(Some(owner.by(user.secret)));
         }
         let Some(AccessKey {
             parent,
@@ -102,7 +111,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             Some(document) => Some(Rc::new(parse(access_key, &document)?)),
             None => None,
         };
-        Ok(Some(owner.by(secret, bounds, expires_ms)))
+        Ok(Some(owner.by_further(secret, bounds, expires_ms)))
     }
 
     pub(super) fn root_as_owner(&self) -> Owner {
@@ -131,7 +140,8 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         for group in &user.groups {
             match self.read::<Group>(group).await? {
                 Some(group) if group.enabled => names.extend(group.policies),
-                _ => {}
+                Some(_) => return Ok(vec![Rc::new(parse(group, DENIAL)?)]),
+                None => {}
             }
         }
         self.policies_named(names).await

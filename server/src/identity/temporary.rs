@@ -139,7 +139,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
                 Some(Rc::new(parse("of a session", &text)?))
             }
         };
-        Ok(Some(owner.by(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
+        Ok(Some(owner.by_further(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
     }
 
     /// The user, or root, if what was made for it then, with that mark, is still good.

@@ -66,9 +66,9 @@ fn what_is_changed_binds_everywhere_once_it_is_published() {
         set(&here, "alice", Some(User { groups, ..user("alice-secret") })).await;
         here.publish().await.expect("published");
         assert_eq!(found(&there, "alice").await, alice(1));
-        set::<Group>(&here, "staff", Some(Group::default())).await;
+        set(&here, "staff", Some(Group { enabled: true, ..Group::default() })).await;
         here.publish().await.expect("published");
-        assert_eq!(found(&there, "alice").await, alice(0), "the group is switched off");
+        assert_eq!(found(&there, "alice").await, alice(0), "the group has lost its policies");
         set::<User>(&here, "alice", None).await;
         here.publish().await.expect("published");
         assert_eq!(found(&there, "alice").await, None);
@@ -112,7 +112,7 @@ fn tokens_of_a_declared_user_end_with_its_secret() {
             rights: Rights::Of(Vec::new()),
             guest: None,
         };
-        let alice = ("alice".to_owned(), Rc::new(owner.by(Secret::new(secret), None, None)));
+        let alice = ("alice".to_owned(), Rc::new(owner.by(Secret::new(secret))));
         Core { declared: Rc::new(Declared::from([alice])), ..core(&world) }
     };
     let [before, same, after] = ["alice-secret", "alice-secret", "another-secret"].map(declaring);

@@ -136,7 +136,7 @@ pub(super) fn keep_up(
     }
 }
 
-/// Has lifecycle rules applied and buckets replicated, if this is the core that looks after the first set.
+/// Has lifecycle rules applied, buckets replicated and the directory followed, if this is the core that looks after the first set.
 pub(super) fn follow_rules(
     server: CoreServer,
     store: &Store<CoreMailbox, GlommioRuntime>,
@@ -151,6 +151,7 @@ pub(super) fn follow_rules(
     let (asking, own) = (store.clone(), seats.clone());
     let is_in_charge =
         async move || upkeep::has_first_that_answers(&asking, SYSTEM_SET, &own).await;
+    store.runtime().spawn(server.clone().follow_directory_forever(is_in_charge.clone()));
     store.runtime().spawn(server.clone().keep_sites_forever(is_in_charge.clone()));
     store.runtime().spawn(server.clone().replicate_forever(is_in_charge));
     let adjusted = Rc::clone(adjusted);

@@ -31,11 +31,30 @@ const ATTEMPTS: u32 = 64;
 /// Is told of each deletion as soon as it is done.
 pub(super) type Removed<'a> = &'a dyn Fn(&Deletion, Deleted);
 
+/// Who has something deleted.
+#[derive(Clone, Copy)]
+pub(super) enum Deleter {
+    Client,
+    /// A rule, which has judged the version in that standing. In another it fails as a condition does.
+    Lifecycle(Standing),
+    /// Where a client has removed the version.
+    OtherStore,
+}
+
+impl Deleter {
+    fn standing(self) -> Option<Standing> {
+        match self {
+            Self::Lifecycle(standing) => Some(standing),
+            Self::Client | Self::OtherStore => None,
+        }
+    }
+}
+
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Succeeds as well where there is nothing to delete.
     pub async fn delete(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
         let bucket = self.bucket(bucket).await?;
-        self.delete_in(&bucket, deletion, None).await
+        self.delete_in(&bucket, deletion, Deleter::Client).await
     }
 
     /// One result for each key, in order.
@@ -58,7 +77,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let deletes = keys.iter().map(|places| async move {
                 let mut done = Vec::with_capacity(places.len());
                 for &place in places {
-                    let outcome = self.delete_in(bucket, &deletions[place], None).await;
+                    let outcome = self.delete_in(bucket, &deletions[place], Deleter::Client).await;
                     done.push((place, outcome.inspect(|one| removed(&deletions[place], *one))));
                 }
                 done
@@ -69,14 +88,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(results.into_iter().map(|(_, result)| result).collect())
     }
 
-    /// A lifecycle rule names the `standing` in which it has judged the version; in another it fails as a condition does.
     pub(super) async fn delete_in(
         &self,
         bucket: &Bucket,
         deletion: &Deletion,
-        standing: Option<Standing>,
+        deleter: Deleter,
     ) -> Result<Deleted> {
-        let delete = async |home: Home<M, R>| home.delete_at_home(bucket, deletion, standing).await;
+        let delete = async |home: Home<M, R>| home.delete_at_home(bucket, deletion, deleter).await;
         self.at_home_to_write(&bucket.name, &deletion.key, delete).await
     }
 
@@ -92,7 +110,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         &self,
         bucket: &Bucket,
         deletion: &Deletion,
-        standing: Option<Standing>,
+        deleter: Deleter,
     ) -> Result<Deleted> {
         let key = Key::new(Keyspace::Objects, bucket.incarnation, &deletion.key);
         let condition = deletion.condition.clone();
@@ -100,6 +118,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         let versioning = bucket.versioning_of(&deletion.key);
         let keeps = keeps_versions(versioning, before.head());
         // What lifecycle rules delete is each store's own affair.
+        let standing = deleter.standing();
         let rules = match standing {
             None => self.replication_of(bucket, &deletion.key).await?,
             Some(_) => None,
@@ -107,7 +126,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         let rules = rules.as_deref();
         match deletion.version {
             Some(name) if keeps => {
-                self.remove_version(&key, before, name, deletion, standing, rules).await
+                self.remove_version(&key, before, name, deletion, deleter, rules).await
             }
             Some(name)
                 if standing
@@ -169,11 +188,11 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         before: KeyRead,
         name: VersionName,
         deletion: &Deletion,
-        standing: Option<Standing>,
+        deleter: Deleter,
         mut rules: Option<&Rules>,
     ) -> Result<Deleted> {
         let (condition, may_govern) = (&deletion.condition, deletion.may_govern);
-        let mut read = before;
+        let (mut read, standing) = (before, deleter.standing());
         for _ in 0..ATTEMPTS {
             let Some(version) = self.version_named(self.place.set, key, &read, name, false).await?
             else {
@@ -197,7 +216,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             };
             check(&version.record)?;
             if let Some(rules) = rules.take() {
-                Box::pin(self.owe_removal(key, &version, rules)).await?;
+                Box::pin(self.owe_removal(key, &version, rules, deleter)).await?;
             }
             let marker = version.record.kind() == Kind::Marker;
             let is_current = self.is_current(key, &read, &version).await?;

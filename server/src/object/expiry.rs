@@ -20,6 +20,7 @@ use super::api::{
     UploadsFrom, VersionsFrom,
 };
 use super::bucket::rules::Edition;
+use super::delete::Deleter;
 use super::error::{Error, Result};
 use super::store::Store;
 use super::tier::Trip;
@@ -174,7 +175,11 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
             let deletion = Deletion { key: due.key.clone(), version, condition, may_govern: false };
             let expiring = async {
                 self.store
-                    .delete_in(&self.ruled_bucket().await?, &deletion, Some(due.standing))
+                    .delete_in(
+                        &self.ruled_bucket().await?,
+                        &deletion,
+                        Deleter::Lifecycle(due.standing),
+                    )
                     .await
             };
             let Some(deleted) = self.noted(&due.key, expiring.await) else { break };

@@ -127,9 +127,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
             self.set_bucket_setting(bucket, &setting_of(edition), Some(stored.into())).await?;
         }
+        let sending_existing = new.filter(|_| rules.is_some_and(Rules::send_existing));
+        if let Some(edition) = sending_existing {
+            self.begin_catching_up(self.bucket(bucket).await?.incarnation, Some(edition)).await?;
+        }
         let before = self.name_replication(bucket, new).await?;
-        if rules.is_some_and(Rules::send_existing) {
-            self.begin_catching_up(before.incarnation).await?;
+        // Other rules may have been set in between, and caught up with.
+        if sending_existing.is_some() {
+            self.begin_catching_up(before.incarnation, None).await?;
         }
         if let Some(former) = before.replication.filter(|former| Some(*former) != new)
             && let Err(error) = self.set_bucket_setting(bucket, &setting_of(former), None).await

@@ -25,6 +25,10 @@ pub const BUILTIN: [(&str, &str); 5] = [
     ),
 ];
 
+/// Of everything.
+pub const DENIAL: &str =
+    r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny","Action":["*"],"Resource":["*"]}]}"#;
+
 #[cfg(test)]
 mod tests {
     use super::*;

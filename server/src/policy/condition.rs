@@ -173,7 +173,13 @@ impl Condition {
             return Err(format!("{operator} of {name} has no values").into());
         }
         let values = values.iter().map(text_of).collect::<Option<Vec<String>>>();
-        let values = values.ok_or_else(|| format!("a value of {name} is no text"))?;
+        let mut values = values.ok_or_else(|| format!("a value of {name} is no text"))?;
+        // Clients send a source with a slash before it or without, and policies name it either way.
+        if key == Key::Named(Name::CopySource) {
+            for value in values.iter_mut().filter(|value| value.starts_with('/')) {
+                value.remove(0);
+            }
+        }
         let test = Test::parse(family, &values, variables).map_err(|error| Flaw {
             summary: matches!(family, Family::Address)
                 .then(|| "Invalid IP address in Conditions".to_owned()),

@@ -91,7 +91,7 @@ pub(super) fn read(document: &Json, home: Home<'_>) -> Result<Vec<Statement>, Fl
             .at(other));
         }
     };
-    let (id, _) = either(members, "Id", "ID")?.unzip();
+    let (id, _) = one_of(["Id", "ID"].map(|name| (name, get(members, name))))?.unzip();
     if let Some(id) = id.filter(|id| !matches!(id, Json::Text(_))) {
         return Err(Flaw::from("the Id must be a text").at(id));
     }
@@ -141,6 +141,11 @@ impl Statement {
         variables: bool,
     ) -> Result<(Option<&'a str>, Self), Flaw> {
         let members = members(value, "it", &ELEMENTS)?;
+        // MinIO takes an empty list for none.
+        let either = |plain, negated| {
+            let is_said = |value: &&Json| home != Home::User || **value != Json::List(Vec::new());
+            one_of([plain, negated].map(|name| (name, get(members, name).filter(is_said))))
+        };
         let name = match get(members, "Sid") {
             None => None,
             Some(Json::Text(name)) => Some(name.as_str()).filter(|name| !name.is_empty()),
@@ -162,7 +167,7 @@ impl Statement {
                 );
             }
         };
-        let principals = match (home, either(members, "Principal", "NotPrincipal")?) {
+        let principals = match (home, either("Principal", "NotPrincipal")?) {
             (Home::User, Some((named, false))) if is_anybody(named) => None,
             (Home::Bucket(_), None) => return Err("it lacks its Principal".into()),
             (Home::User | Home::Declared, Some((named, _))) => {
@@ -170,8 +175,7 @@ impl Statement {
             }
             (_, named) => named,
         };
-        let (listed, not_actions) =
-            either(members, "Action", "NotAction")?.ok_or("it lacks its Action")?;
+        let (listed, not_actions) = either("Action", "NotAction")?.ok_or("it lacks its Action")?;
         let of_action = Flaw::of("Policy has invalid action");
         let patterns = texts(listed, "Action").map_err(|why| of_action(why).at(listed))?;
         let named = patterns.iter().zip(listed.items()).map(|(pattern, item)| {
@@ -186,7 +190,7 @@ impl Statement {
         let of_resource = Flaw::of("Policy has invalid resource");
         let needs_resource = |action: &Action| not_actions || action.scope().is_of_s3();
         let everything = Json::Text("*".to_owned());
-        let (given, not_resources) = match either(members, "Resource", "NotResource")? {
+        let (given, not_resources) = match either("Resource", "NotResource")? {
             Some(given) => given,
             None if named.iter().flatten().any(needs_resource) => {
                 return Err("it lacks its Resource".into());
@@ -194,6 +198,9 @@ impl Statement {
             None => (&everything, false),
         };
         let listed = texts(given, "Resource").map_err(|why| of_resource(why).at(given))?;
+        // So MinIO writes a single star.
+        let listed: Vec<&str> =
+            listed.iter().map(|one| if *one == "**" { "*" } else { one }).collect();
         let (mut resources, mut master_keys) = (Vec::new(), Vec::new());
         for (text, item) in listed.iter().zip(given.items()) {
             let name = text.strip_prefix(MASTER_KEY_PREFIX).filter(|_| home.is_identity());
@@ -218,8 +225,12 @@ impl Statement {
             }
             _ => {}
         }
-        // Whoever says "all actions" on resources of S3 speaks of S3 alone.
-        let speaks_of_all = home != Home::Declared && listed.contains(&"*") != not_resources;
+        // Whoever allows "all actions" on resources of S3 speaks of S3 alone. A denial holds wherever it does with MinIO.
+        let covers_all = resources.iter().any(|one| one.matches("/", &Facts::default()));
+        let denies_all =
+            home == Home::User && effect == Effect::Deny && covers_all != not_resources;
+        let speaks_of_all =
+            denies_all || (home != Home::Declared && listed.contains(&"*") != not_resources);
         let speaks_of_keys = speaks_of_all || (home == Home::User && !master_keys.is_empty());
         let is_meant = |action: &Action| match action.scope() {
             Scope::Service | Scope::Bucket | Scope::Object => true,
@@ -391,12 +402,10 @@ fn get<'a>(members: &'a Members, name: &str) -> Option<&'a Json> {
 }
 
 /// One of two elements that exclude each other, and whether it is the negated one.
-fn either<'a>(
-    members: &'a Members,
-    plain: &str,
-    negated: &str,
+fn one_of<'a>(
+    [(plain, one), (negated, other)]: [(&str, Option<&'a Json>); 2],
 ) -> Result<Option<(&'a Json, bool)>, String> {
-    match (get(members, plain), get(members, negated)) {
+    match (one, other) {
         (None, None) => Ok(None),
         (Some(value), None) => Ok(Some((value, false))),
         (None, Some(value)) => Ok(Some((value, true))),

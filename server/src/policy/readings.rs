@@ -95,3 +95,30 @@ fn keys_of_object_lock_are_understood_and_absent() {
     let statement = json!({"Effect": "Deny", "Action": "s3:PutObject", "Resource": "*", "Condition": condition});
     assert_eq!(verdicts(&statement, Action::PutObject, OBJECT), [Denied; 3]);
 }
+
+#[test]
+fn two_stars_are_one_and_an_empty_list_is_none() {
+    let statement = json!({"Effect": "Allow", "Action": "s3:*", "Resource": ["**"]});
+    assert_eq!(verdicts(&statement, Action::GetObject, OBJECT), [Allowed; 3]);
+    let of_all = |resource| json!({"Effect": "Allow", "Action": "*", "Resource": resource});
+    let mut as_by_minio = of_all("**");
+    as_by_minio["NotResource"] = json!([]);
+    assert_eq!(policy(&as_by_minio, Home::User), policy(&of_all("*"), Home::User));
+    assert!(policy(&as_by_minio, Home::Bucket("bucket")).is_err());
+}
+
+#[test]
+fn who_is_denied_all_on_all_buckets_administers_nothing() {
+    for (effect, path, expected) in [
+        ("Deny", "*", Denied),
+        ("Deny", "*/*", Denied),
+        ("Deny", "b*", Silent),
+        ("Allow", "*", Silent),
+    ] {
+        for (element, action) in [("Action", "*"), ("NotAction", "s3:GetObject")] {
+            let statement = json!({"Effect": effect, element: action, "Resource": format!("arn:aws:s3:::{path}")});
+            let found = verdicts(&statement, Action::CreateUser, Resource::Service);
+            assert_eq!(found, [expected, Silent, Silent], "{statement}");
+        }
+    }
+}

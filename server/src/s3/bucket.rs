@@ -59,8 +59,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         buckets.sort_by(|one, other| one.name.cmp(&other.name));
         let limit = usize::try_from(limit).expect("small");
         let all = Need::of_service(Action::ListAllMyBuckets);
-        if self.check(&asker, &all).await.is_err() {
+        if let Err(refusal) = self.check(&asker, &all).await {
             buckets = self.visible(&mut asker, buckets, limit).await?;
+            // Users of a file have always been shown an empty list.
+            let is_declared = asker.user().is_some_and(|user| self.inner.gate.is_reserved(user));
+            if buckets.is_empty() && prefix.is_empty() && after.is_empty() && !is_declared {
+                return Err(refusal);
+            }
         }
         Ok(answer::xml(bucket_list(&buckets, limit, prefix)))
     }

@@ -326,6 +326,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
         let is_received = receiving::is_replication(&request.headers);
+        if is_received && authorized.asker().is_site() {
+            Box::pin(self.require_rules_for_sites(request.bucket())).await?;
+        }
         match request.operation {
             Operation::PutObject if is_received => {
                 Box::pin(self.receive_version(request, authorized, body, watch)).await

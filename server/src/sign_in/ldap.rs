@@ -121,6 +121,14 @@ impl Directory {
         BASE64.encode(&Sha256::digest(text)[..16])
     }
 
+    /// Who has that distinguished name in it, signs in as `user`, and is in these groups.
+    pub fn guest(&self, dn: &str, user: String, groups: &[String]) -> Option<Guest> {
+        let written = |dn: &str| Dn::parse(dn).map(|dn| dn.to_string());
+        let groups = groups.iter().filter_map(|group| written(group)).collect();
+        let source = Source::Ldap { directory: self.fingerprint(), user, groups };
+        Some(Guest { name: written(dn)?, source, says: BTreeMap::new() })
+    }
+
     fn bases(&self, entry: Entry) -> &[String] {
         match entry {
             Entry::User => &self.people.bases,
@@ -270,11 +278,7 @@ impl<R: Runtime> Client<R> {
             }
         }
         conversation.end().await;
-        let written = |dn: &String| Dn::parse(dn).map(|dn| dn.to_string());
-        let Some(written_dn) = written(&dn) else { return Ok(None) };
-        let groups = groups.iter().filter_map(written).collect();
-        let source = Source::Ldap { directory: directory.fingerprint(), user: name, groups };
-        Ok(Some(Guest { name: written_dn, source, says: BTreeMap::new() }))
+        Ok(directory.guest(&dn, name, &groups))
     }
 }
 

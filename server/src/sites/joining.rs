@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::identity::{ACCESS_KEY_CHARACTERS, Address, Membership, SECRET_CHARACTERS, random_text};
+use crate::identity::{Address, Membership, SECRET_CHARACTERS, random_text};
 
 /// A bucket has no more targets than the others and one.
 const SITES_MAX: usize = 16;
@@ -31,10 +31,12 @@ pub struct Invitation {
 }
 
 /// One for each, in their order; or why they cannot be joined. `asked` is the deployment that the operator speaks to.
+/// Names are made of what `draw` gives, which need not be secret.
 pub fn invitations(
     all: &[(Address, Introduction)],
     asked: &str,
     now_ms: u64,
+    draw: impl Fn() -> u64,
 ) -> Result<Vec<Invitation>, String> {
     if !(2..=SITES_MAX).contains(&all.len()) {
         return Err(format!("name 2 to {SITES_MAX} sites"));
@@ -76,7 +78,7 @@ pub fn invitations(
         ));
     }
     let founder = filled.first().map_or(asked, |(one, _)| &one.deployment);
-    let new_name = || random_text(ACCESS_KEY_CHARACTERS);
+    let new_name = || format!("{:016X}", draw());
     let (is_founding, league) = (league.is_none(), league.unwrap_or_else(new_name));
     let invite = |(address, told): &(Address, Introduction)| {
         let is_newcomer = !(is_founding && address.deployment == founder);

@@ -63,6 +63,20 @@ struct KeyEntry {
     description: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     expiration: Option<String>,
+    /// Of its parent in a directory.
+    groups: Option<Vec<String>>,
+    claims: Option<Claims>,
+}
+
+/// What is said of a key whose parent a directory knows; of others these are empty.
+#[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Debug, PartialEq, Eq))]
+#[serde(rename_all = "camelCase", default)]
+struct Claims {
+    ldap_user: String,
+    ldap_actual_user: String,
+    /// By which it signs in.
+    ldap_username: String,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::{Context, Result, check_name};
 use crate::admin::refusal::{Reason, Refusal};
 use crate::identity::NamedPolicy;
-use crate::policy::{BUILTIN, Home, Json, POLICY_BYTES_MAX, Policy, written};
+use crate::policy::{BUILTIN, DENIAL, Home, Json, POLICY_BYTES_MAX, Policy, written};
 use crate::s3::iso;
 
 /// A document that an identity may go by, as it is kept and told.
@@ -82,7 +82,6 @@ pub(super) async fn keep_place<M: Mailbox, R: Runtime>(
     may_deny: bool,
 ) -> Result<()> {
     const NOTHING: &str = r#"{"Version":"2012-10-17","Statement":[]}"#;
-    const DENIAL: &str = r#"{"Version":"2012-10-17","Statement":[{"Sid":"NotImported","Effect":"Deny","Action":["*"],"Resource":["*"]}]}"#;
     let document = if may_deny { DENIAL } else { NOTHING }.to_owned();
     let kept = NamedPolicy { document, created_ms: context.now_ms, updated_ms: context.now_ms };
     let put = |before: Option<NamedPolicy>| {

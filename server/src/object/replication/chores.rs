@@ -3,7 +3,7 @@
 //! pending, so drives tell of it as they do of versions.
 //!
 //! Invariant: the chore of a removal is durable before the version goes. It says that a client has asked for that, not
-//! that it happened.
+//! that it happened. A site that may have sent a version to another tells that one of its removal, whoever has asked.
 
 use basalt_engine::record::{Annex, Fields, Kind, Pending, Record};
 use basalt_engine::seam::Runtime;
@@ -16,29 +16,34 @@ use serde::{Deserialize, Serialize};
 use super::tab::Tab;
 use super::{own_id, tags_of};
 use crate::object::api::{
-    Bucket, Condition, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom,
+    Bucket, Condition, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom,
 };
 use crate::object::bucket::SYSTEM_SET;
+use crate::object::bucket::rules::Edition;
+use crate::object::delete::Deleter;
 use crate::object::error::{Error, Result};
+use crate::object::home::Home;
 use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
 use crate::object::list::Range;
 use crate::object::store::Store;
 use crate::object::version::VersionName;
 use crate::object::version::archive::Version;
-use crate::replication::{News, Rules, Targets};
+use crate::replication::{News, Rules, TargetId, Targets};
 
 pub(super) const REMOVALS: &str = "replication-removal/";
 pub(super) const CATCHING_UP: &str = "replication-existing";
 const PAGE: u32 = 500;
 const KEYS_IN_FLIGHT: usize = 16;
+/// Rules that their bucket does not name after this have failed to be set.
+const NAMING_TAKES_MS: u64 = 10 * 60 * 1000;
 
 /// The removal of a version, of which targets are to hear.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OwedRemoval {
     pub key: String,
     pub name: String,
-    /// What the version is called at a target that does not take its name.
+    /// What the version is called at a target that does not take its name. Each arrival here has another.
     pub alias: String,
     pub owed: Targets,
     pub asked_ms: u64,
@@ -75,22 +80,34 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         store.write_chore(key, (&before, Condition::None), chore).await
     }
 
-    /// To be called before a version of `object` is removed for a client.
+    /// To be called before a version of `object` is removed.
     pub(in crate::object) async fn owe_removal(
         &self,
         object: &Key,
         version: &Version,
         rules: &Rules,
+        deleter: Deleter,
     ) -> Result<()> {
-        let record = &version.record;
-        let is_filtered =
-            record.kind() != Kind::Marker && Tab::of(record.metadata()).arrived.is_empty();
-        let tags = is_filtered.then(|| tags_of(record));
+        let (record, tab) = (&version.record, Tab::of(version.record.metadata()));
+        let owed = match deleter {
+            Deleter::Client => {
+                let is_filtered = record.kind() != Kind::Marker && tab.arrived.is_empty();
+                let tags = is_filtered.then(|| tags_of(record));
+                rules.owed(News::Removal, object.name(), tags.as_ref())
+            }
+            // What was sent from here may have reached a site after the removal did.
+            Deleter::OtherStore => {
+                let is_sent =
+                    |site: &TargetId| !tab.is_replica || rules.hand_on(*site, record.modified_ms());
+                rules.sites().into_iter().filter(is_sent).collect()
+            }
+            Deleter::Lifecycle(_) => Targets::new(),
+        };
         let removal = OwedRemoval {
             key: String::from_utf8_lossy(object.name()).into_owned(),
             name: version.name().to_string(),
             alias: own_id(record.version()).as_str().to_owned(),
-            owed: rules.owed(News::Removal, object.name(), tags.as_ref()),
+            owed,
             asked_ms: self.runtime().wall().0,
         };
         if removal.owed.is_empty() {
@@ -103,6 +120,27 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub async fn owed_removal(&self, bucket: &Bucket, chore: &str) -> Result<Option<OwedRemoval>> {
         let read = self.read_key(SYSTEM_SET, &chore_key(bucket.incarnation, chore)).await?;
         Ok(read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok()))
+    }
+
+    /// Whether the version is gone. One that was removed, and has been sent here once more, goes again.
+    pub async fn has_removed(&self, bucket: &Bucket, removal: &OwedRemoval) -> Result<bool> {
+        let Some(name) = VersionName::parse(&removal.name) else { return Ok(false) };
+        let key = Bytes::from(removal.key.clone());
+        let object = Key::new(Keyspace::Objects, bucket.incarnation, &key);
+        let find = async |home: Home<M, R>| {
+            let read = home.read_key(home.place.set, &object).await?;
+            home.version_named(home.place.set, &object, &read, name, false).await
+        };
+        let Some(Version { record, .. }) = self.at_home(&bucket.name, &key, find).await? else {
+            return Ok(true);
+        };
+        let has_returned = Tab::of(record.metadata()).is_replica
+            && own_id(record.version()).as_str() != removal.alias;
+        if has_returned {
+            let deletion = Deletion { version: Some(name), ..Deletion::of(key) };
+            self.remove_replica(&bucket.name, &deletion).await?;
+        }
+        Ok(has_returned)
     }
 
     pub async fn owes_removals(&self, bucket: &Bucket) -> Result<bool> {
@@ -121,8 +159,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.set_chore(chore_key(bucket.incarnation, chore), left).await
     }
 
-    pub(super) async fn begin_catching_up(&self, bucket: Incarnation) -> Result<()> {
-        self.set_chore(chore_key(bucket, CATCHING_UP), Some(&Bookmark::None)).await
+    /// It waits for rules that are `awaited`: who names them may be cut off right after that.
+    pub(super) async fn begin_catching_up(
+        &self,
+        bucket: Incarnation,
+        awaited: Option<Edition>,
+    ) -> Result<()> {
+        let awaited = awaited.map(|edition| edition.0);
+        self.set_chore(chore_key(bucket, CATCHING_UP), Some(&awaited)).await
     }
 
     /// Whether there may be versions that do not say yet that they are owed.
@@ -131,7 +175,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(bucket.replication.is_some() && self.read_key(SYSTEM_SET, &key).await?.live().is_some())
     }
 
-    /// Has the next page of versions note what they owe by rules that came after them. Answers whether there is more.
+    /// Has the next page of versions note what they owe by rules that came after them. Answers whether it can go on.
     pub async fn catch_up_with_rules(&self, bucket: &Bucket) -> Result<bool> {
         let key = chore_key(bucket.incarnation, CATCHING_UP);
         let before = self.read_key(SYSTEM_SET, &key).await?;
@@ -139,6 +183,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let bookmark: Bookmark = serde_json::from_slice(&chore.metadata()).unwrap_or_default();
         // In this order: rules are named before their chore is written.
         let bucket = self.bucket(&bucket.name).await?;
+        if let Ok(awaited) = serde_json::from_slice(&chore.metadata())
+            && bucket.replication != Some(Edition(awaited))
+            && self.runtime().wall().0 < chore.modified_ms() + NAMING_TAKES_MS
+        {
+            return Ok(false);
+        }
         let next = match self.replication(&bucket).await?.filter(|rules| rules.send_existing()) {
             Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark).await?,
             None => None,

@@ -13,8 +13,8 @@ use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::tab::Tab;
-use crate::object::api::{Bucket, Condition, Deleted, Deletion, Put, Source, Tags, Written};
-use crate::object::delete::blank;
+use crate::object::api::{Condition, Deleted, Deletion, Put, Source, Tags, Written};
+use crate::object::delete::{Deleter, blank};
 use crate::object::error::{Error, Result};
 use crate::object::home::Home;
 use crate::object::key::head::KeyRead;
@@ -150,8 +150,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     /// Removes a version because another store has.
     pub async fn remove_replica(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
-        let unheard = Bucket { replication: None, ..self.bucket(bucket).await? };
-        let deleted = self.delete_in(&unheard, deletion, None).await?;
+        let found = self.bucket(bucket).await?;
+        let deleted = self.delete_in(&found, deletion, Deleter::OtherStore).await?;
         self.make_latest_current(bucket, &deletion.key).await?;
         Ok(deleted)
     }

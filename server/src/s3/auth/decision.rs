@@ -101,6 +101,18 @@ impl Asker {
         matches!(self.identity, Identity::Root)
     }
 
+    /// The name of a user; root and the anonymous have none here.
+    pub(in crate::s3) fn user(&self) -> Option<&str> {
+        match &self.caller {
+            Caller::User(name) => Some(name),
+            Caller::Anonymous => None,
+        }
+    }
+
+    pub(in crate::s3) fn is_site(&self) -> bool {
+        matches!(&self.identity, Identity::User(subject) if subject.is_site())
+    }
+
     pub(in crate::s3) fn is_anonymous(&self) -> bool {
         matches!(self.identity, Identity::Anonymous)
     }

@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use super::figures::{Replicated, Unwritten};
 use super::sending::{Sending, Sent};
 use crate::identity::RemoteTarget;
-use crate::object::{Bucket, Debt, Error, Owing, Result, Subject, Sweep, VersionName};
+use crate::object::{Bucket, Debt, OwedRemoval, Owing, Result, Subject, Sweep};
 use crate::replication::{Rules, TargetId, Targets};
 use crate::s3::Server;
 use crate::s3::remote::{Remote, Trouble};
@@ -164,7 +164,7 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
             self.links.borrow_mut().retain(|(bucket, _), _| names.contains_key(bucket));
         }
         let bucket = store.bucket(names.get(&incarnation)?).await.ok()?;
-        let rules = store.replication(&bucket).await.ok()?.unwrap_or(Rc::new(Rules(Vec::new())));
+        let rules = store.replication(&bucket).await.ok()?.unwrap_or_default();
         (bucket.incarnation == incarnation).then(|| Rc::new(Source { bucket, rules }))
     }
 
@@ -226,9 +226,13 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
         if owed.is_subset(&source.rules.targets()) {
             return Ok(Targets::new());
         }
+        Ok(owed - &self.present_rules(source).await?.targets())
+    }
+
+    async fn present_rules(&self, source: &Source) -> Result<Rc<Rules>> {
         let store = self.server.store();
         let rules = store.replication(&store.bucket(&source.bucket.name).await?).await?;
-        Ok(owed - &rules.map(|rules| rules.targets()).unwrap_or_default())
+        Ok(rules.unwrap_or_default())
     }
 
     async fn send_versions(&self, source: &Source, key: &Bytes) -> Result<bool> {
@@ -258,33 +262,30 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
 
     async fn send_removal(&self, source: &Source, chore: &str) -> Result<Option<bool>> {
         let (store, bucket) = (self.server.store(), &source.bucket);
-        let Some(mut removal) = store.owed_removal(bucket, chore).await? else {
+        let Some(removal) = store.owed_removal(bucket, chore).await? else {
             return Ok(Some(false));
         };
-        let (key, name) = (Bytes::from(removal.key.clone()), VersionName::parse(&removal.name));
+        let key = Bytes::from(removal.key.clone());
         let send = async {
-            let mut done = self.unnamed(source, &removal.owed).await?;
-            let now_ms = self.server.inner.runtime.wall().0;
-            match store.head(&bucket.name, &key, name).await {
-                Err(Error::NoSuchVersion) => {
-                    let task = Task::Removal { name: &removal.name, alias: &removal.alias };
-                    let sent = self.send(source, &key, &(&removal.owed - &done), task).await;
-                    done.extend(
-                        sent.iter().filter(|one| matches!(one.1, Some(Ok(_)))).map(|one| one.0),
-                    );
-                }
-                Ok(_) | Err(Error::IsMarker { .. } | Error::Lost { .. }) => {
-                    if now_ms > removal.asked_ms + REMOVAL_TAKES_MS {
-                        done.clone_from(&removal.owed);
+            let mut owed = &removal.owed - &self.unnamed(source, &removal.owed).await?;
+            if owed != removal.owed {
+                // The sites are other targets when their bucket has another life.
+                owed.extend(self.present_rules(source).await?.sites());
+            }
+            if store.has_removed(bucket, &removal).await? {
+                let task = Task::Removal { name: &removal.name, alias: &removal.alias };
+                for (target, sent) in self.send(source, &key, &owed, task).await {
+                    if matches!(sent, Some(Ok(_))) {
+                        owed.remove(&target);
                     }
                 }
-                Err(error) => return Err(error),
+            } else if self.server.inner.runtime.wall().0 > removal.asked_ms + REMOVAL_TAKES_MS {
+                owed.clear();
             }
-            if done.is_empty() {
+            if owed == removal.owed {
                 return Ok(false);
             }
-            removal.owed = &removal.owed - &done;
-            store.note_removal(bucket, chore, &removal).await.map(|()| true)
+            store.note_removal(bucket, chore, &OwedRemoval { owed, ..removal }).await.map(|()| true)
         };
         self.alone(bucket, &key, send).await
     }

@@ -1,7 +1,7 @@
 //! Buckets as items, with what they are set to as fields; and the rules by which their versions go to the other sites.
 //!
 //! Invariants: a bucket that has a version is not removed, and none loses its lock. Rules and targets that an operator
-//! has set stay as they are.
+//! has set stay as they are. A bucket takes nothing from a site before it has the rules by which it tells of removals.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::League;
 use crate::events::{Kind, Version};
 use crate::identity::RemoteTarget;
 use crate::object::{Bucket, Error, Exempt, Versioning};
-use crate::replication::{ARN_PREFIX, Rule, Rules, TargetId, uuid};
+use crate::replication::{ARN_PREFIX, Rule, Rules, SITE_RULE_PREFIX, TargetId, uuid};
 use crate::s3::configuration::Configuration;
 use crate::s3::error::{Code, Failure};
 use crate::s3::events::Occasion;
@@ -34,8 +34,6 @@ const SETTINGS: [(&str, &str); 3] = [
     (POLICY, bucket_policy::POLICY),
     (TAGS, BUCKET_TAGS),
 ];
-/// What the id of a rule for a site begins with; its deployment follows.
-const RULE_PREFIX: &str = "site-repl-";
 /// The removal of a bucket waits for those of its versions so often, and so long each time.
 const LOOKS: u32 = 50;
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -47,14 +45,20 @@ const NOT_PUBLIC: &[u8] =
     <IgnorePublicAcls>true</IgnorePublicAcls><BlockPublicPolicy>true</BlockPublicPolicy>\
     <RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
 
-fn is_for_site(rule: &Rule) -> bool {
-    rule.id.starts_with(RULE_PREFIX)
-}
-
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(in crate::s3) async fn refuse_rules_at_site(&self) -> Result<(), Failure> {
         let text = "This deployment replicates with other sites, which sets the replication rules of its buckets, and their targets.";
         if self.is_site().await? { Err(Failure::new(Code::InvalidRequest, text)) } else { Ok(()) }
+    }
+
+    /// Before a site is let write to the bucket.
+    pub(in crate::s3) async fn require_rules_for_sites(&self, name: &str) -> Result<(), Failure> {
+        let rules = self.store().replication(&self.store().bucket(name).await?).await?;
+        let text = "This site has only just got the bucket, and does not share it yet.";
+        match rules.is_some_and(|rules| !rules.sites().is_empty()) {
+            true => Ok(()),
+            false => Err(Failure::new(Code::ServiceUnavailable, text)),
+        }
     }
 
     /// What a bucket owes ends with it: the other sites would keep its versions, and so the bucket.
@@ -177,7 +181,8 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         }
         let before = store.replication(bucket).await?.map(|rules| rules.0.clone());
         let before = before.unwrap_or_default();
-        let mut rules: Vec<Rule> = before.iter().filter(|one| !is_for_site(one)).cloned().collect();
+        let mut rules: Vec<Rule> =
+            before.iter().filter(|one| !one.is_for_site()).cloned().collect();
         let name_of = |target: TargetId| format!("{name}/{target}");
         for (ticket, site) in &self.others {
             let bits = u128::from(fingerprint(&(&self.own.ticket, ticket, life)));
@@ -190,7 +195,7 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
             }
             let is_free = |priority: &u32| rules.iter().all(|rule| rule.priority != *priority);
             rules.push(Rule {
-                id: format!("{RULE_PREFIX}{}", site.address.deployment),
+                id: format!("{SITE_RULE_PREFIX}{}", site.address.deployment),
                 is_enabled: true,
                 priority: (1..u32::MAX).find(is_free).expect("rules are few"),
                 prefix: String::new(),

@@ -112,7 +112,7 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         let life = state.life;
         let taken = Entry { item: item.clone(), state: Some(state), mark, expected: None };
         self.write(&entry, taken).await?;
-        // Versions come at once, and the removal of one is owed only under a rule.
+        // Its versions wait for that.
         if item.kind == Kind::Bucket && !life.is_over {
             self.wire(&self.server.store().bucket(&item.name).await?, Some(life)).await?;
         }

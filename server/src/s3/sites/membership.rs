@@ -40,7 +40,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             all.push((Address { deployment, region, ..one.address.clone() }, told));
         }
         let asked = self.store().deployment().to_string();
-        let invitations = invitations(&all, &asked, self.inner.runtime.wall().0);
+        let runtime = &self.inner.runtime;
+        let invitations = invitations(&all, &asked, runtime.wall().0, || runtime.random_u64());
         let mut invited: Vec<_> = named.iter().zip(invitations.map_err(refusal)?).collect();
         // If this is cut off and repeated, the founder is known by being a site already.
         invited.sort_by_key(|(_, invitation)| invitation.membership.is_newcomer);

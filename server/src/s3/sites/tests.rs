@@ -1,6 +1,7 @@
 //! Sites over HTTP: servers that each have drives, a clock and a root of their own.
 
 mod admission;
+mod faults;
 mod sharing;
 
 use std::cell::{Cell, RefCell};
@@ -37,12 +38,17 @@ struct Sent {
     answer: oneshot::Sender<outgoing::Response>,
 }
 
+type Choice = fn(&Sent) -> bool;
+
 /// They reach each other as `0.test`, `1.test` and so on, and are called `s0`, `s1`.
+#[derive(Default)]
 struct Sites {
     worlds: Vec<World>,
     sent: Rc<RefCell<Vec<Sent>>>,
     /// These reach nobody, and nobody reaches them.
     cut_off: RefCell<BTreeSet<usize>>,
+    /// The requests that arrive, and whose answers do not.
+    loses: Cell<Option<Choice>>,
     /// Whether the keeper of each is not in charge.
     is_stopped: Rc<[Cell<bool>; 3]>,
     /// Bodies of all requests and their answers.
@@ -53,9 +59,13 @@ struct Sites {
 
 impl Sites {
     fn new(count: usize) -> Self {
-        let (sent, cut_off, is_stopped, heard, forged) = Default::default();
-        let mut sites = Self { worlds: Vec::new(), sent, cut_off, is_stopped, heard, forged };
-        sites.worlds = (0..count).map(|site| sites.start(site, site as u64 + 1)).collect();
+        Self::seeded(count, 0)
+    }
+
+    fn seeded(count: usize, seed: u64) -> Self {
+        let mut sites = Self::default();
+        let start = |site| sites.start(site, seed << 8 | (site as u64 + 1));
+        sites.worlds = (0..count).map(start).collect();
         sites
     }
 
@@ -109,6 +119,9 @@ impl Sites {
         self.worlds.iter().for_each(|world| world.simulation.run_for(STEP));
         for sent in self.sent.take() {
             let Some(Response { status, headers, body }) = self.deliver(&sent) else { continue };
+            if self.loses.get().is_some_and(|loses| loses(&sent)) {
+                continue;
+            }
             self.heard.borrow_mut().push((sent.body, body.clone()));
             let status = status.try_into().expect("a status");
             drop(sent.answer.send(outgoing::Response { status, headers, body: body.into() }));
@@ -118,6 +131,11 @@ impl Sites {
     /// Lets more time pass than any pause takes.
     fn settle(&self) {
         (0..200).for_each(|_| self.step());
+    }
+
+    fn heal(&self) {
+        self.cut_off.take();
+        self.loses.take();
     }
 
     /// What is done in between is noticed where it is done, and told afterwards.

@@ -19,6 +19,11 @@ use crate::sign_in::{self, Guest, Providers, Source};
 const TOKEN_BYTES_MAX: usize = 6 << 10;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
+    /// Keeps the access keys of its people in step with it, while this core `is_in_charge`.
+    pub async fn follow_directory_forever(self, is_in_charge: impl AsyncFn() -> bool) {
+        self.inner.identities.follow_directory_forever(&self.inner.directories, is_in_charge).await;
+    }
+
     /// Makes credentials for whoever a provider vouches for.
     pub(super) async fn let_in(
         &self,

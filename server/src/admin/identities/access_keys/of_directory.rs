@@ -1,6 +1,6 @@
 //! `mc idp ldap accesskey`: access keys of people whom a directory knows. Whoever has signed in makes its own; for others
 //! an administrator does, by the name that they sign in by. What a key may do is decided with the directory's groups as
-//! they were when it was made, and with the policies of the moment.
+//! they were told last, and with the policies of the moment.
 
 use std::collections::BTreeSet;
 

@@ -11,7 +11,7 @@ use crate::admin::identities::policies::{self, indented, read};
 use crate::admin::identities::{Context, Result, groups};
 use crate::admin::refusal::{Reason, Refusal};
 use crate::identity::{AccessKey, User};
-use crate::policy::{Action, Json, combined};
+use crate::policy::{Action, DENIAL, Json, combined};
 use crate::s3::iso;
 use crate::sign_in::Guest;
 
@@ -218,7 +218,10 @@ pub(in crate::admin::identities) async fn of_parent<M: Mailbox, R: Runtime>(
         names.extend(user.policies);
         for group in &user.groups {
             let group = groups::find(context, group).await?;
-            names.extend(group.policies.into_iter().filter(|_| group.enabled));
+            if !group.enabled {
+                return Ok(read(DENIAL));
+            }
+            names.extend(group.policies);
         }
     }
     together(context, names).await

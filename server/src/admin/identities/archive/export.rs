@@ -3,11 +3,12 @@
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 
-use super::{Documents, GroupEntry, KeyEntry, Mapping, UserEntry};
+use super::{Claims, Documents, GroupEntry, KeyEntry, Mapping, UserEntry};
 use crate::admin::identities::policies::{every, read};
 use crate::admin::identities::{Context, Result, status_text};
 use crate::identity::{AccessKey, DirectoryEntry, Group, User};
 use crate::s3::iso;
+use crate::sign_in::{Guest, Source};
 
 /// The zip. Access keys of root are in it only for root: whoever reads their secrets is root.
 pub(in crate::admin::identities) async fn write<M: Mailbox, R: Runtime>(
@@ -42,12 +43,22 @@ pub(in crate::admin::identities) async fn write<M: Mailbox, R: Runtime>(
             if entry.is_group { &mut documents.of_groups } else { &mut documents.of_others };
         of_its_kind.extend(its.map(|mapping| (dn, mapping)));
     }
+    let providers = identities.providers().await?;
     for (access_key, key) in identities.list_opened::<AccessKey>().await? {
         let is_roots = identities.is_root(&key.parent);
-        // The archive has no place for what is known of a guest.
-        if key.guest.is_some() || (is_roots && (!asking.is_root || asking.is_bound)) {
+        if is_roots && (!asking.is_root || asking.is_bound) {
             continue;
         }
+        let (groups, claims) = match key.guest {
+            None => (None, None),
+            Some(guest) if providers.standing(&guest).is_none() => continue,
+            // The archive has no place for the provider, with which such a key ends.
+            Some(Guest { source: Source::OpenId { .. }, .. }) => continue,
+            Some(Guest { name, source: Source::Ldap { user, groups, .. }, .. }) => {
+                let (ldap_user, ldap_actual_user) = (name.clone(), name);
+                (Some(groups), Some(Claims { ldap_user, ldap_actual_user, ldap_username: user }))
+            }
+        };
         // Those of a user whose name root has taken would come back as root's.
         if is_roots && !key.of_root && documents.users.contains_key(&key.parent) {
             continue;
@@ -61,6 +72,8 @@ pub(in crate::admin::identities) async fn write<M: Mailbox, R: Runtime>(
             name: key.name,
             description: key.description,
             expiration: key.expires_ms.map(iso),
+            groups,
+            claims,
         };
         documents.keys.insert(access_key, entry);
     }

@@ -20,6 +20,7 @@ use crate::admin::identities::{Context, Error, Result, check_name, status};
 use crate::admin::refusal::{Reason, Refusal};
 use crate::identity::{AccessKey, DirectoryEntry, Group, Secret, User};
 use crate::policy::Json;
+use crate::sign_in::Guest;
 use crate::sign_in::ldap::Dn;
 
 /// Drives flush what comes at the same time together.
@@ -264,6 +265,25 @@ async fn put_person<M: Mailbox, R: Runtime>(
     }
 }
 
+/// Whose the key is, where a directory knows that one.
+async fn guest_of<M: Mailbox, R: Runtime>(
+    context: &Context<'_, M, R>,
+    entry: &KeyEntry,
+) -> Result<Option<Guest>> {
+    let Some(claims) = entry.claims.as_ref().filter(|claims| !claims.ldap_user.is_empty()) else {
+        return Ok(None);
+    };
+    let providers = context.identities.providers().await?;
+    let remedy = "set up the directory of its owner first, and import again";
+    let directory = providers.ldap.as_ref();
+    let directory = directory.ok_or_else(|| Refusal::because(Reason::DirectoryMissing, remedy))?;
+    let groups = entry.groups.as_deref().unwrap_or_default();
+    // A group that was left out may have had a denial.
+    let is_whole = groups.iter().all(|group| Dn::parse(group).is_some());
+    let guest = directory.guest(&entry.parent, claims.ldap_username.clone(), groups);
+    Ok(Some(guest.filter(|_| is_whole).ok_or_else(|| no_such_parent(&entry.parent))?))
+}
+
 async fn put_key<M: Mailbox, R: Runtime>(
     context: &Context<'_, M, R>,
     name: &str,
@@ -271,21 +291,25 @@ async fn put_key<M: Mailbox, R: Runtime>(
     expires_ms: Result<Option<u64>, Refusal>,
 ) -> Result<()> {
     let identities = context.identities;
-    let is_roots = identities.is_root(&entry.parent);
-    check_reach(context.asking, &entry.parent, is_roots)?;
+    let guest = guest_of(context, entry).await?;
+    let parent = guest.as_ref().map_or(&entry.parent, |guest| &guest.name).clone();
+    let is_roots = guest.is_none() && identities.is_root(&parent);
+    check_reach(context.asking, &parent, is_roots)?;
     check_access_key(name)?;
     check_secret(&entry.secret_key)?;
     if (context.is_reserved)(name) || identities.read::<User>(name).await?.is_some() {
         return Err(Reason::AccessKeyTaken.into());
     }
     let has_parent = async || {
-        Ok::<_, Error>(is_roots || identities.read::<User>(&entry.parent).await?.is_some())
+        Ok::<_, Error>(
+            is_roots || guest.is_some() || identities.read::<User>(&entry.parent).await?.is_some(),
+        )
     };
     if !has_parent().await? {
         return Err(no_such_parent(&entry.parent).into());
     }
     let key = AccessKey {
-        parent: entry.parent.clone(),
+        parent,
         of_root: is_roots,
         secret: Secret::new(entry.secret_key.as_str()),
         enabled: status(&entry.status)?,
@@ -294,7 +318,7 @@ async fn put_key<M: Mailbox, R: Runtime>(
         name: entry.name.clone(),
         description: entry.description.clone(),
         created_ms: context.now_ms,
-        guest: None,
+        guest: guest.clone(),
     };
     let put = |before: Option<AccessKey>| match before {
         Some(before) if before.parent != key.parent => Err(Reason::AccessKeyTaken.into()),

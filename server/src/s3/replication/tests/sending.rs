@@ -272,6 +272,27 @@ fn lifecycle_rules_leave_what_is_owed() {
 }
 
 #[test]
+fn rules_that_count_send_what_exists_wherever_their_request_was_cut_off() {
+    let mut outcomes = Vec::new();
+    while outcomes.last().is_none_or(|(status, _)| *status != 200) {
+        let sites = Sites::new(2);
+        let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+        put(here, "key", &[], b"before the rule");
+        let rules = rule(here, 1, EXISTING);
+        let document = format!("<ReplicationConfiguration>{rules}</ReplicationConfiguration>");
+        let after = Duration::from_micros(500) * outcomes.len() as u32;
+        let answer = here.ask_and_lose("PUT", "/bucket?replication", document.as_bytes(), after);
+        start_sender(here);
+        sites.pass(3);
+        let has_rules = here.ask("GET", "/bucket?replication", &[], b"").status == 200;
+        sites.pass(10);
+        assert_eq!(versions(there).contains("<Key>"), has_rules, "{after:?}");
+        outcomes.push((answer.status, has_rules));
+    }
+    assert!(outcomes.contains(&(503, true)), "{outcomes:?}");
+}
+
+#[test]
 fn what_is_owed_waits_under_a_disabled_rule_and_ends_with_it() {
     let sites = Sites::new(2);
     let here = &sites.worlds[0];

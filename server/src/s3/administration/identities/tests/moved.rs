@@ -153,3 +153,58 @@ fn nobody_may_do_more_for_what_was_not_taken() {
         }
     }
 }
+
+/// Ann may read and write, but for what `condition` says. Ben is a key of hers.
+fn denied_where(condition: &Value) -> World {
+    let world = filled();
+    let denial =
+        json!([{"Effect": "Deny", "Action": "s3:*", "Resource": "*", "Condition": condition}]);
+    add_policy(&world, "denial", &denial);
+    add_user(&world, ROOT, ANN).is_done();
+    for policy in ["readwrite", "denial"] {
+        attach(&world, ROOT, ("user", "ann"), policy).is_done();
+    }
+    add_key(&world, ANN, BEN, &json!({})).is_done();
+    world
+}
+
+#[test]
+fn a_policy_tells_a_user_from_its_access_keys() {
+    let world = denied_where(&json!({"StringEquals": {"aws:principaltype": "AssumedRole"}}));
+    is(read(&world, ANN), FOUND);
+    is(read(&world, BEN), DENIED);
+}
+
+#[test]
+fn the_source_of_a_copy_is_the_same_with_a_slash_before_it() {
+    for named in ["/bucket/k*", "bucket/k*"] {
+        let world = denied_where(&json!({"StringLike": {"s3:x-amz-copy-source": named}}));
+        let copy = |source| {
+            world.ask_as(ANN, "PUT", "/bucket/copy", &[("x-amz-copy-source", source)], b"")
+        };
+        let sources = ["/bucket/key", "bucket/key", "/bucket/absent"];
+        assert_eq!(sources.map(|source| copy(source).status), [403, 403, 404], "{named}");
+    }
+}
+
+#[test]
+fn a_group_that_is_switched_off_shuts_its_members_out() {
+    let world = denied_where(&json!({"Bool": {"aws:SecureTransport": true}}));
+    let members = json!({"group": "team", "members": ["ann"]});
+    put_plain(&world, ROOT, "update-group-members", &members).is_done();
+    for (status, expected) in [("disabled", DENIED), ("enabled", FOUND)] {
+        ask(&world, ROOT, "PUT", &format!("set-group-status?group=team&status={status}")).is_done();
+        is(read(&world, ANN), expected);
+        is(read(&world, BEN), expected);
+    }
+}
+
+#[test]
+fn who_may_see_no_bucket_is_refused_their_list() {
+    let world = filled();
+    add_user(&world, ROOT, ANN).is_done();
+    let list = |signer| world.ask_as(signer, "GET", "/", &[], b"").status;
+    assert_eq!([ANN, ALICE].map(list), [403, 200]);
+    attach(&world, ROOT, ("user", "ann"), "readonly").is_done();
+    assert_eq!(list(ANN), 200);
+}

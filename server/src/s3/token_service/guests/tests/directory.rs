@@ -1,11 +1,16 @@
 //! People whom a directory (LDAP) knows, and those who must not pass for them.
 
+use std::time::Duration;
+
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::sim::WallSkew;
 use serde_json::{Value, json};
 
 use super::{FORM, Session, begin, refused};
-use crate::s3::testing::TestRequest;
-use crate::s3::testing::administrator::{ROOT, ask, put_sealed, put_text};
+use crate::object::testing::WALL_START_MS;
+use crate::s3::testing::administrator::{ROOT, answer, ask, put_sealed, put_text, send};
 use crate::s3::testing::world::{Response, World};
+use crate::s3::testing::{NOW_MS, TestRequest};
 
 /// A directory with two people and two groups, whose policies are still to be said.
 fn with_directory(world: &World) {
@@ -194,6 +199,69 @@ fn people_of_a_directory_have_access_keys() {
     assert_eq!(may("key-1"), [403, 403]);
     put_text(&world, ("POST", "idp-config/ldap/_"), "enable=off").is_done();
     assert_eq!(may("key-2"), [403, 403], "with its directory");
+}
+
+const KEY: (&str, &str) = ("key", "secret-of-a-key");
+
+/// Ann may read by her group, and has a key.
+fn with_key() -> World {
+    let (world, _) = begin();
+    with_directory(&world);
+    attach(&world, ("group", "cn=staff,ou=groups,dc=test"), "readonly").is_done();
+    let key = json!({"accessKey": KEY.0, "secretKey": KEY.1, "targetUser": "ann"});
+    put_sealed(&world, ROOT, OF_DIRECTORY, &key).is_done();
+    world
+}
+
+fn read_by_key(world: &World) -> String {
+    let answer = world.ask_as(KEY, "GET", "/bucket/key", &[], b"");
+    answer.element("Code").to_owned()
+}
+
+#[test]
+fn access_keys_follow_the_directory_while_it_answers() {
+    let world = with_key();
+    world.runtime.spawn(world.server().clone().follow_directory_forever(async || true));
+    let later = || {
+        world.simulation.run_for(Duration::from_secs(610));
+        // Requests are signed for that time.
+        let offset_ms = NOW_MS as i64 - WALL_START_MS - (world.runtime.now().0 / 1_000_000) as i64;
+        world.runtime.set_wall(WallSkew { offset_ms, drift_ppm: 0 });
+        read_by_key(&world)
+    };
+    let ann = |dn| (dn, "", vec![("uid", "ann")]);
+    let her = "uid=ann,ou=people,dc=test";
+    let staff = ("cn=staff,ou=groups,dc=test", "", vec![("member", her)]);
+    world.directory.set(vec![ann(her)]);
+    assert_eq!(later(), "AccessDenied", "she has left her group");
+    world.directory.set(vec![ann(her), staff.clone()]);
+    assert_eq!(later(), "");
+    world.directory.set(Vec::new());
+    put_text(&world, ("POST", "idp-config/ldap/_"), "lookup_bind_password=wrong").is_done();
+    assert_eq!(later(), "", "nobody says that she has left");
+    let word = crate::sign_in::ldap::testing::ACCOUNT.1;
+    put_text(&world, ("POST", "idp-config/ldap/_"), &format!("lookup_bind_password=\"{word}\""))
+        .is_done();
+    world.directory.set(vec![ann("cn=another,ou=people,dc=test"), staff.clone()]);
+    assert_eq!(later(), "InvalidAccessKeyId");
+    world.directory.set(vec![ann(her), staff]);
+    assert_eq!(later(), "InvalidAccessKeyId", "whoever gets her name does not get her keys");
+    let told = ask(&world, ROOT, "GET", "info-service-account?accessKey=key").document;
+    assert_eq!(told["accountStatus"], "off");
+}
+
+#[test]
+fn access_keys_move_with_their_directory() {
+    let archive = answer(&with_key(), ROOT, ("GET", "export-iam"), b"").body;
+    let (new, _) = begin();
+    let import = || send(&new, ROOT, ("PUT", "import-iam-v2"), &archive).document;
+    let told = import();
+    assert!(told["failed"]["serviceAccounts"].to_string().contains("import again"), "{told}");
+    with_directory(&new);
+    assert_eq!(read_by_key(&new), "InvalidAccessKeyId");
+    assert_eq!(import()["added"]["serviceAccounts"], json!(["key"]));
+    assert_eq!(read_by_key(&new), "");
+    assert_eq!(new.ask_as(KEY, "PUT", "/bucket/key", &[], b"").status, 403);
 }
 
 /// A user of the store is not whoever has the same name in the directory, and rights of others take a right.

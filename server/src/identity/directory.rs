@@ -1,0 +1,90 @@
+//! Access keys of people whom a directory knows follow it: they go by the groups that their owner is in, and are switched
+//! off when it has left.
+//!
+//! Invariants: a directory that does not answer changes nothing. No key is removed here, and none is switched on.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
+
+use super::{AccessKey, Identities, Result, Unchanged};
+use crate::sign_in::ldap::Client;
+use crate::sign_in::{Guest, Source};
+
+const ASKED_EVERY: Duration = Duration::from_secs(600);
+
+impl<M: Mailbox, R: Runtime> Identities<M, R> {
+    /// Runs for as long as the core does, and asks while it `is_in_charge`.
+    pub async fn follow_directory_forever(
+        &self,
+        client: &Client<R>,
+        is_in_charge: impl AsyncFn() -> bool,
+    ) {
+        loop {
+            self.store.runtime().sleep(ASKED_EVERY).await;
+            if is_in_charge().await
+                && let Err(error) = self.follow_directory(client).await
+            {
+                tracing::debug!(%error, "access keys are compared with the directory later");
+            }
+        }
+    }
+
+    async fn follow_directory(&self, client: &Client<R>) -> Result<()> {
+        let providers = self.providers().await?;
+        let Some(directory) = &providers.ldap else { return Ok(()) };
+        if !client.reaches(directory).await {
+            tracing::warn!(
+                "the directory (LDAP) does not answer: access keys of people who have left it go on"
+            );
+            return Ok(());
+        }
+        let mut people = BTreeMap::new();
+        for (name, key) in self.list::<AccessKey>().await? {
+            let Some(was @ Guest { source: Source::Ldap { user, .. }, .. }) = &key.guest else {
+                continue;
+            };
+            if providers.standing(was).is_none() {
+                continue;
+            }
+            if !people.contains_key(user) {
+                let known = client.known(directory, user).await.inspect_err(|error| {
+                    tracing::warn!(user, %error, "the access keys of somebody stay as they are");
+                });
+                people.insert(user.clone(), known);
+            }
+            let Ok(known) = &people[user] else { continue };
+            // Somebody else may sign in by that name now.
+            let now = known.as_ref().filter(|now| now.name == was.name);
+            if now.map_or(key.enabled, |now| now != was) {
+                self.let_follow(&name, was, now).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Unless the key has become another one since it `was` that guest's.
+    async fn let_follow(&self, name: &str, was: &Guest, now: Option<&Guest>) -> Result<()> {
+        let follow = |key: AccessKey| match now {
+            _ if key.guest.as_ref() != Some(was) => key,
+            Some(now) => AccessKey { guest: Some(now.clone()), ..key },
+            None => AccessKey { enabled: false, ..key },
+        };
+        match self.change::<_, Infallible>(name, |key| Ok(key.map(follow))).await {
+            Ok(()) => {}
+            Err(Unchanged::Failed(error)) => return Err(error),
+            Err(Unchanged::Refused(never)) => match never {},
+        }
+        if now.is_none() {
+            tracing::warn!(
+                access_key = name,
+                owner = was.name,
+                "an access key is switched off, since the directory knows its owner no more; `mc idp ldap accesskey enable` undoes that"
+            );
+        }
+        self.publish().await
+    }
+}
