@@ -86,7 +86,9 @@ async fn write(known: &Known, bar: Option<Bar>) -> bool {
         policies: vec![POLICY.to_owned()],
         updated_ms: 0,
     };
-    let document = r#"{"Version": "2012-10-17", "Statement": []}"#.to_owned();
+    let document =
+        r#"{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}}"#
+            .to_owned();
     let policy = NamedPolicy { document, created_ms: 0, updated_ms: 0 };
     set(known, KEY, Some(key)).await
         && set(known, POLICY, unless(Bar::PolicyRemoved).then_some(policy)).await

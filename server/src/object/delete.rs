@@ -53,8 +53,10 @@ impl Deleter {
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Succeeds as well where there is nothing to delete.
     pub async fn delete(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
-        let bucket = self.bucket(bucket).await?;
-        self.delete_in(&bucket, deletion, Deleter::Client).await
+        let (begun, bucket) = (self.runtime().now(), self.bucket(bucket).await?);
+        let deleted = self.delete_in(&bucket, deletion, Deleter::Client).await?;
+        self.catch_up_behind_write(&bucket.name, bucket.replication, begun);
+        Ok(deleted)
     }
 
     /// One result for each key, in order.
@@ -64,7 +66,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         deletions: &[Deletion],
         removed: Removed<'_>,
     ) -> Result<Vec<Result<Deleted>>> {
-        let bucket = self.bucket(bucket).await?;
+        let (begun, bucket) = (self.runtime().now(), self.bucket(bucket).await?);
         // Versions of one key are deleted one after the other: they would only collide.
         let mut by_key: BTreeMap<&Bytes, Vec<usize>> = BTreeMap::new();
         for (place, deletion) in deletions.iter().enumerate() {
@@ -84,6 +86,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             });
             results.extend(join_all(deletes).await.into_iter().flatten());
         }
+        self.catch_up_behind_write(&bucket.name, bucket.replication, begun);
         results.sort_by_key(|(place, _)| *place);
         Ok(results.into_iter().map(|(_, result)| result).collect())
     }

@@ -53,6 +53,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             home.check_condition(home.place.set, &key, &before, &put.condition).await?;
             Ok((home, bucket, key, before))
         };
+        let begun = self.runtime().now();
         let looked = self.at_home_to_write(&put.bucket, &put.key, look).await?;
         let (home, bucket, key, before) = looked;
         let versioning = bucket.versioning_of(&put.key);
@@ -89,6 +90,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let write = Write::staged(key, Record::encode(&fields), condition, &before, staged.copy);
         let write = write.in_bucket(versioning);
         let decided = home.write_key_at(home.place.set, write).await?;
+        self.catch_up_behind_write(&put.bucket, bucket.replication, begun);
         if let Some(room) = room {
             room.written();
         }

@@ -12,9 +12,10 @@ pub(super) mod tab;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use basalt_engine::record::{Fields, GivenId, Kind, Record};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Moment, Runtime};
 use basalt_engine::units::{Key, SetIndex, VersionId};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
@@ -37,6 +38,8 @@ use tab::Tab;
 const EDITIONS_MAX: usize = 1000;
 /// Times that rules are looked for which others replace meanwhile.
 const ATTEMPTS: u32 = 16;
+/// What is written within this time is taken to be there when a listing for later rules begins.
+const QUICK_WRITE: Duration = Duration::from_millis(500);
 
 /// The rules that a core has read. An edition never changes.
 #[derive(Default)]
@@ -177,6 +180,34 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             true => self.replication(bucket).await,
             false => Ok(None),
         }
+    }
+
+    /// To be called after versions were written to a bucket that was read, with that `edition`, after they had `begun`. The
+    /// listing for existing versions waits for quick writes only; behind a slow one it begins anew.
+    pub(super) fn catch_up_behind_write(
+        &self,
+        bucket: &str,
+        edition: Option<Edition>,
+        begun: Moment,
+    ) {
+        if self.runtime().now().since(begun) < QUICK_WRITE {
+            return;
+        }
+        let (store, name) = (self.clone(), bucket.to_owned());
+        self.runtime().spawn(async move {
+            let look = async {
+                let now = store.bucket(&name).await?;
+                if now.replication != edition
+                    && store.replication(&now).await?.is_some_and(|rules| rules.send_existing())
+                {
+                    store.begin_catching_up(now.incarnation, None).await?;
+                }
+                Ok::<(), Error>(())
+            };
+            if let Err(error) = Box::pin(look).await {
+                tracing::debug!(bucket = name, %error, "a slow write may have missed new rules");
+            }
+        });
     }
 
     /// The record of a new version as it is proposed after the head that was `read`. An id that a version of the key

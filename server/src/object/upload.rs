@@ -29,6 +29,7 @@ use super::api::{Algorithm, Condition, StorageClass, UploadChecksum, Versioning}
 use super::bucket::encryption::DefaultEncryption;
 use super::bucket::lock::Lock;
 use super::bucket::quota::Quota;
+use super::bucket::rules::Edition;
 use super::encryption::envelope::Envelope;
 use super::error::{Error, Result};
 use super::home::Home;
@@ -192,6 +193,8 @@ pub(super) struct UploadPlace {
     pub quota: Quota,
     pub lock: Lock,
     pub replication: Option<Rc<Rules>>,
+    /// Of its bucket's replication rules.
+    pub edition: Option<Edition>,
     pub encryption: Option<DefaultEncryption>,
     pub object: Key,
     pub upload: Key,
@@ -209,6 +212,7 @@ impl UploadPlace {
             quota: Quota { bucket: incarnation, bytes_max: None },
             lock: Lock::default(),
             replication: None,
+            edition: None,
             encryption: None,
             object: Key::new(Keyspace::Objects, incarnation, key),
             upload: Key::new(Keyspace::Uploads, incarnation, &name),
@@ -306,6 +310,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let (versioning, quota) = (found.versioning_of(key), found.quota());
         let replication = self.replication_of(&found, key).await?;
         let (lock, encryption) = (found.lock.unwrap_or_default(), found.encryption);
+        let names = UploadPlace { edition: found.replication, ..names };
         Ok((home, UploadPlace { versioning, quota, lock, replication, encryption, ..names }))
     }
 

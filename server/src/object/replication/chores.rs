@@ -14,7 +14,7 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use super::tab::Tab;
-use super::{own_id, tags_of};
+use super::{QUICK_WRITE, own_id, tags_of};
 use crate::object::api::{
     Bucket, Condition, Deletion, ListVersions, ListedVersion, Tags, Versioning, VersionsFrom,
 };
@@ -188,6 +188,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             && self.runtime().wall().0 < chore.modified_ms() + NAMING_TAKES_MS
         {
             return Ok(false);
+        }
+        if bookmark.is_none() {
+            self.runtime().sleep(2 * QUICK_WRITE).await;
         }
         let next = match self.replication(&bucket).await?.filter(|rules| rules.send_existing()) {
             Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark).await?,

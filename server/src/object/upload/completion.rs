@@ -52,11 +52,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         condition: Condition,
         outcome: Outcome<'_>,
     ) -> Result<Written> {
+        let begun = self.runtime().now();
         let (store, names) = self.upload_named(bucket, key, id).await?;
         for _ in 0..RACES_MAX {
             match store.complete_as_it_is(&names, parts, &condition, outcome).await {
                 Err(Error::Conflict) => {}
-                outcome => return outcome,
+                outcome => {
+                    self.catch_up_behind_write(bucket, names.edition, begun);
+                    return outcome;
+                }
             }
         }
         Err(Error::Busy)

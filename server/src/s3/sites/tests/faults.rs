@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::seam::Random;
+use basalt_engine::sim::check_seeds;
 
-use super::Sites;
+use super::{ROOTS, Sites, TestRequest};
 
 const SEEDS: u64 = 24;
 const ACTS: usize = 120;
@@ -75,6 +76,21 @@ fn a_version_that_is_sent_once_more_after_its_removal_goes_again() {
     have(&sites, &[].into(), "after its removal");
 }
 
+#[test]
+fn a_slow_upload_to_a_bucket_that_was_just_made_reaches_the_others() {
+    let sites = Sites::joined(2);
+    assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);
+    let request = TestRequest::new("PUT", "/bucket/key", "UNSIGNED-PAYLOAD").by(ROOTS[0]).sign();
+    let (pipe, wire) = (sites.worlds[0].connect(), request.wire(&[7; 100_000]));
+    let (most, rest) = wire.split_at(wire.len() - 1);
+    pipe.send(most);
+    (0..80).for_each(|_| sites.step());
+    pipe.send(rest);
+    assert_eq!(sites.worlds[0].end(pipe).status, 200);
+    sites.settle();
+    assert_eq!(sites.s3(1, "HEAD", "/bucket/key", b"").status, 200);
+}
+
 fn run(seed: u64) {
     let sites = Sites::seeded(3, seed);
     let below = |bound: usize| sites.worlds[0].runtime.random_u64() as usize % bound;
@@ -119,5 +135,5 @@ fn run(seed: u64) {
 
 #[test]
 fn sites_end_with_what_was_written_and_not_removed() {
-    (0..SEEDS).for_each(run);
+    check_seeds("sites_end_with_what_was_written", SEEDS, run);
 }
