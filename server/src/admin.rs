@@ -39,7 +39,7 @@ use futures_util::future::{LocalBoxFuture, join};
 use serde_json::json;
 
 use crate::node::Ending;
-use crate::node::ending::end_all;
+use crate::node::ending::{Outcomes, end_all};
 use crate::node::frost::Frost;
 use crate::node::overview::Overview;
 use crate::object::{self, Store};
@@ -54,7 +54,7 @@ pub use unset::Unset;
 const PREFIX: &str = "/minio/admin/";
 pub const VERSION: &str = "v3";
 /// The same of what is asked about master keys.
-const PREFIX_OF_MASTER_KEYS: &str = "/minio/kms/";
+pub const PREFIX_OF_MASTER_KEYS: &str = "/minio/kms/";
 const VERSION_OF_MASTER_KEYS: &str = "v1";
 
 /// What is asked by a path, behind its version: `None` where that is no administration.
@@ -276,7 +276,9 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
                 let now = self.store.runtime().wall();
                 Ok(self.overview.look(|sets| scanning::of_bucket(places, sets, now)).to_string())
             }
-            Question::Service { restarts, is_dry } => Ok(self.end(restarts, is_dry).to_string()),
+            Question::Service { restarts, is_dry } => {
+                Ok(self.end(restarts, is_dry).await.to_string())
+            }
             Question::Freeze { is_frozen, is_dry } => {
                 Ok(self.freeze(is_frozen, is_dry).await.to_string())
             }
@@ -294,17 +296,10 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
         stored.get("site", "region").or(stored.get("region", "name")).map(str::to_owned)
     }
 
-    /// Has the nodes end behind this answer, and says which.
-    fn end(&self, restarts: bool, is_dry: bool) -> serde_json::Value {
-        let places = &self.overview.places;
-        if !is_dry {
-            let others = places.all_nodes().filter(|node| *node != places.this).collect();
-            let nodes = self.overview.nodes.clone();
-            let work = end_all(nodes, others, restarts, self.ending.clone());
-            self.store.runtime().spawn(work);
-        }
-        let action = if restarts { "restart" } else { "stop" };
-        self.told(action, is_dry, Vec::new())
+    async fn end(&self, restarts: bool, is_dry: bool) -> serde_json::Value {
+        let Overview { nodes, places, .. } = &self.overview;
+        let outcomes = end_all((nodes, places), (restarts, is_dry), &self.ending).await;
+        self.told(if restarts { "restart" } else { "stop" }, is_dry, outcomes)
     }
 
     async fn freeze(&self, is_frozen: bool, is_dry: bool) -> serde_json::Value {
@@ -316,12 +311,7 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
     }
 
     /// What was done to each node, where that is known already.
-    fn told(
-        &self,
-        action: &str,
-        is_dry: bool,
-        outcomes: Vec<Result<(), String>>,
-    ) -> serde_json::Value {
+    fn told(&self, action: &str, is_dry: bool, outcomes: Outcomes) -> serde_json::Value {
         let outcomes = outcomes.into_iter().chain(std::iter::repeat(Ok(())));
         let results = self.overview.places.nodes.iter().zip(outcomes);
         let results = results.map(|(node, outcome)| match outcome {

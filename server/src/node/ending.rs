@@ -1,19 +1,26 @@
 //! How a node ends when an administrator says so: as by a signal, so requests under way are finished first. Where the
 //! whole deployment is restarted, one node goes after the other.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use basalt_engine::seam::Clock;
+use basalt_engine::seam::{Clock, Spawn};
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::message::Call;
+use futures_channel::oneshot;
+use futures_util::future::{Either, select};
 use rustix::process::{Signal, getpid, kill_process};
 
 use super::nodes::{NodeState, Nodes};
+use super::places::Places;
 
 /// A node that is not back by then has a fault; the others stay as they are.
 const BACK_WITHIN: Duration = Duration::from_secs(300);
+/// Sooner than proxies give up on an answer: whoever asked again after the round would begin another.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(25);
+const ABSENT: &str = "it is not connected";
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What comes after a node has stopped.
@@ -48,30 +55,68 @@ impl Ending {
     }
 }
 
-/// Ends every other node and then this one. Where they are to start again, each goes when the one before it serves.
-/// Clients that lose the answer ask again: that begins nothing anew.
-pub(crate) async fn end_all(nodes: Nodes, others: Vec<NodeIndex>, restarts: bool, ending: Ending) {
-    if ending.0.is_at_it.swap(true, Ordering::SeqCst) {
-        return;
+/// Why something was not done to a node, by node.
+pub(crate) type Outcomes = Vec<Result<(), String>>;
+
+/// Has every other node end and then this one, and answers when this one begins to. Where they are to start again, each goes
+/// when the one before it serves. A round that takes long goes on behind the answer, which then tells of the absent alone.
+pub(crate) async fn end_all(
+    (nodes, places): (&Nodes, &Places),
+    (restarts, is_dry): (bool, bool),
+    ending: &Ending,
+) -> Outcomes {
+    let connected = |node| nodes.is_connected(node).then_some(()).ok_or(ABSENT.to_owned());
+    let foreseen: Outcomes = places.all_nodes().map(connected).collect();
+    // Clients that lose the answer ask again: that begins nothing anew.
+    if is_dry || ending.0.is_at_it.swap(true, Ordering::SeqCst) {
+        return foreseen;
     }
-    for node in others {
-        if let Err(reason) = nodes.order(node, &Call::End { restarts }).await {
-            tracing::warn!("node {} goes on as it was, end it by hand: {reason}", node.0);
-            continue;
-        }
-        if restarts && !is_back(&nodes, node).await {
-            let seconds = BACK_WITHIN.as_secs();
-            tracing::error!(
-                "node {} does not serve {seconds} s after its restart: see its log. The nodes behind it, and this \
-                 one, are not restarted",
-                node.0
-            );
-            ending.0.is_at_it.store(false, Ordering::SeqCst);
-            return;
-        }
-        tracing::info!(restarts, "node {} was ended", node.0);
+    let (tell, told) = oneshot::channel();
+    let round = Round { nodes: nodes.clone(), places: places.clone(), restarts };
+    let ending = ending.clone();
+    nodes.runtime().spawn(async move {
+        // Who does not wait any more needs no answer.
+        let _ = tell.send(round.run(&ending).await);
+    });
+    match select(told, pin!(nodes.runtime().sleep(ANSWERED_WITHIN))).await {
+        Either::Left((Ok(outcomes), _)) => outcomes,
+        _ => foreseen,
     }
-    ending.end(restarts);
+}
+
+struct Round {
+    nodes: Nodes,
+    places: Places,
+    restarts: bool,
+}
+
+impl Round {
+    async fn run(self, ending: &Ending) -> Outcomes {
+        let Self { nodes, places, restarts } = self;
+        let mut outcomes =
+            vec![Err("the round has ended before it".to_owned()); places.nodes.len()];
+        for node in places.all_nodes().filter(|node| *node != places.this) {
+            let (name, outcome) = (places.endpoint(node), &mut outcomes[usize::from(node.0)]);
+            *outcome = nodes.order(node, &Call::End { restarts }).await;
+            if let Err(reason) = outcome {
+                tracing::warn!("node {name} goes on as it was, end it by hand: {reason}");
+            } else if restarts && !is_back(&nodes, node).await {
+                let seconds = BACK_WITHIN.as_secs();
+                tracing::error!(
+                    "node {name} does not serve {seconds} s after its restart: see its log. The nodes behind it, and this \
+                     one, are not restarted"
+                );
+                *outcome = Err("it has not come back".to_owned());
+                ending.0.is_at_it.store(false, Ordering::SeqCst);
+                return outcomes;
+            } else {
+                tracing::info!(restarts, "node {name} was ended");
+            }
+        }
+        ending.end(restarts);
+        outcomes[usize::from(places.this.0)] = Ok(());
+        outcomes
+    }
 }
 
 async fn is_back(nodes: &Nodes, node: NodeIndex) -> bool {

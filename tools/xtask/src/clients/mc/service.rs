@@ -44,7 +44,12 @@ fn restart(mc: &Mc<'_>, fleet: &Fleet) -> Result<String> {
     let serves =
         |node: &usize| fleet.launches[*node].client(LIMIT).list_page(&mc.job.bucket, None).is_ok();
     thread::scope(|scope| {
-        let ordered = scope.spawn(|| mc.line("admin service restart site --json"));
+        let ordered = scope.spawn(|| {
+            mc.line("admin service restart site --wait --json")?;
+            let is_over = fleet.nodes().all(|node| stops(&node) == 1 && serves(&node));
+            ensure!(is_over, "--wait has returned before all nodes were restarted");
+            Ok(())
+        });
         let (began, mut before) = (Instant::now(), Vec::new());
         while before.len() < fleet.shape.nodes || !before.iter().all(serves) {
             ensure!(began.elapsed() < LIMIT, "only nodes {before:?} were restarted");
