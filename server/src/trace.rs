@@ -3,6 +3,7 @@
 //! A trace is made only where somebody wants it: a request looks at one flag of its core ([`Onlookers`]). What could
 //! sign, open or prove anything is never in it ([`secrets`]).
 
+mod calls;
 mod entry;
 mod event;
 mod onlookers;
@@ -13,6 +14,8 @@ use std::time::Duration;
 
 use http::{Method, Version};
 
+use crate::s3::decode;
+pub use calls::name_of_call;
 pub use onlookers::{Audit, Onlookers};
 
 /// What is told where a client left before it was answered: 499, as proxies have it.
@@ -53,6 +56,8 @@ pub struct Asked {
     pub api: String,
     pub bucket: Option<String>,
     pub key: Option<String>,
+    /// The keys that its body names, each with a version if it names one.
+    pub objects: Vec<(String, Option<String>)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,6 +89,10 @@ pub struct Answered {
 impl Trace {
     pub fn status(&self) -> u16 {
         self.answered.as_ref().map_or(STATUS_OF_THE_LEFT, |answered| answered.status)
+    }
+
+    fn plain_path(&self) -> String {
+        decode(&self.path, false).unwrap_or_else(|| self.path.clone())
     }
 
     fn has_failed(&self) -> bool {

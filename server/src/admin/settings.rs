@@ -128,9 +128,10 @@ async fn get<M: Mailbox, R: Runtime>(settings: &Settings<M, R>, name: &str) -> R
         .map_err(|message| Refusal { reason: Reason::SettingRefused, message: message.into() })?)
 }
 
+/// The last `count` changes, the oldest of them first.
 async fn history<M: Mailbox, R: Runtime>(settings: &Settings<M, R>, count: &str) -> Result<String> {
     let count = count.parse().unwrap_or(usize::MAX);
-    let past = settings.history().await?.into_iter().take(count).map(
+    let past = settings.history().await?.into_iter().take(count).rev().map(
         |past| json!({"restoreId": past.id, "createTime": iso(past.at_ms), "data": past.text}),
     );
     Ok(past.collect::<serde_json::Value>().to_string())

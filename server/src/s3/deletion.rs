@@ -15,6 +15,7 @@ use super::attributes::unquoted;
 use super::auth::{Admitted, Asker, DELETE, GET, Need};
 use super::body::{Checksums, Expected, RequestBody};
 use super::error::{Code, Failure};
+use super::incoming::Incoming;
 use super::request::{Request, check_key};
 use super::versioning::parse_name;
 use super::watch::Watch;
@@ -57,7 +58,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         admitted: Admitted,
-        body: &mut B,
+        body: &mut Incoming<'_, B>,
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
         let Admitted { asker, payload } = admitted;
@@ -69,6 +70,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         let document = RequestBody::new(body, watch, expected).document().await?;
         let mut deletions = Deletions::parse(&document)?;
+        if let Some(traced) = body.flight.traced() {
+            deletions.entries.iter().for_each(|one| traced.names(&one.key, one.version.as_deref()));
+        }
         for (index, entry) in deletions.entries.iter_mut().enumerate() {
             if index % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !asker.is_root() {
                 // A long policy takes its time for each key; others get their turn.

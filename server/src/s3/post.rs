@@ -67,6 +67,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             traced.is_signed_by(self.signer(access_key_of_form(&form), &authenticated));
         }
         let key = key_of(&form)?;
+        if let Some(traced) = flight.traced() {
+            traced.is_about(key.as_ref());
+        }
         let fields = fields_as_used(&form, bucket, &key)?;
         if let Some(policy) = &policy {
             policy.check(&fields, self.inner.runtime.wall().0)?;

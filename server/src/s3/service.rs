@@ -300,7 +300,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         admitted: Admitted,
-        body: &mut B,
+        body: &mut Incoming<'_, B>,
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
         match request.operation {

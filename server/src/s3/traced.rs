@@ -17,8 +17,9 @@ use super::monitoring::Question;
 use super::operation::{FORM, Operation};
 use super::target::Target;
 use super::{Server, token_service};
-use crate::admin;
-use crate::trace::{Answered, Asked, Headers, Onlookers, Service, Signer, Trace, secrets};
+use crate::trace::{
+    Answered, Asked, Headers, Onlookers, Service, Signer, Trace, name_of_call, secrets,
+};
 
 pub(super) struct Traced {
     trace: RefCell<Trace>,
@@ -70,7 +71,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// What a head asks for, whether or not it will get it.
     fn asked(&self, head: &Parts) -> Asked {
         let (method, uri, headers) = (&head.method, &head.uri, &head.headers);
-        let of = |of, api| Asked { of, api, bucket: None, key: None };
+        let of = |of, api| Asked { of, api, bucket: None, key: None, objects: Vec::new() };
         let hosted = self.inner.domains.bucket(headers);
         if hosted.is_none() {
             match Question::of(method, uri) {
@@ -79,8 +80,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 }
                 Some(Question::Metrics(page)) => return of(Service::Metrics, format!("{page:?}")),
                 Some(Question::Groups(_)) => return of(Service::Metrics, "V3".to_owned()),
-                None if let Some(operation) = admin::operation(uri.path()) => {
-                    return of(Service::Administration, name_of_call(operation));
+                None if let Some(name) = name_of_call(method.as_str(), uri.path()) => {
+                    return of(Service::Administration, name);
                 }
                 None if token_service::is_meant(method, uri, headers) => {
                     return of(Service::Tokens, "AssumeRole".to_owned());
@@ -108,7 +109,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Err(_) => "Unknown",
         };
         let key = target.key.map(|key| secrets::address(&String::from_utf8_lossy(&key)));
-        Asked { of: Service::S3, api: api.to_owned(), bucket: target.bucket, key }
+        Asked { bucket: target.bucket, key, ..of(Service::S3, api.to_owned()) }
     }
 
     /// Who signed what was authenticated, by the access key that it named.
@@ -119,17 +120,6 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-/// `add-user` is `AddUser`.
-fn name_of_call(operation: &str) -> String {
-    let mut begins = true;
-    let letters = operation.chars().filter_map(|letter| {
-        let is_between = matches!(letter, '/' | '-');
-        let begins = std::mem::replace(&mut begins, is_between);
-        (!is_between).then(|| if begins { letter.to_ascii_uppercase() } else { letter })
-    });
-    letters.collect()
-}
-
 impl Traced {
     pub(super) fn is_signed_by(&self, signer: Option<Signer>) {
         self.trace.borrow_mut().signer = signer;
@@ -138,6 +128,17 @@ impl Traced {
     /// What its body says that it asks for.
     pub(super) fn asks_for(&self, api: &str) {
         api.clone_into(&mut self.trace.borrow_mut().asked.api);
+    }
+
+    /// The key that its form names.
+    pub(super) fn is_about(&self, key: &[u8]) {
+        self.trace.borrow_mut().asked.key = Some(secrets::address(&String::from_utf8_lossy(key)));
+    }
+
+    /// One of the keys that its body names.
+    pub(super) fn names(&self, key: &str, version: Option<&str>) {
+        let object = (secrets::address(key), version.map(secrets::address));
+        self.trace.borrow_mut().asked.objects.push(object);
     }
 
     pub(super) fn fails(&self, failure: &Failure) {

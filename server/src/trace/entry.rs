@@ -32,6 +32,13 @@ impl Trace {
                 api[name] = value.as_str().into();
             }
         }
+        let object = |(key, version): &(String, Option<String>)| match version {
+            None => json!({ "objectName": key }),
+            Some(version) => json!({ "objectName": key, "versionId": version }),
+        };
+        if !self.asked.objects.is_empty() {
+            api["objects"] = self.asked.objects.iter().map(object).collect();
+        }
         time(&mut api, "timeToResponse", self.lasted);
         let mut entry = json!({
             "version": "1",
@@ -42,7 +49,7 @@ impl Trace {
             "remotehost": self.client.to_canonical().to_string(),
             "requestID": self.request_id,
             "userAgent": header("User-Agent"),
-            "requestPath": decode(&self.path, false).as_deref().unwrap_or(&self.path),
+            "requestPath": self.plain_path(),
             "requestHost": header("Host"),
             "requestQuery": parameters(&self.query),
             "requestHeader": joined(&self.headers),

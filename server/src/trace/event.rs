@@ -19,7 +19,7 @@ impl Trace {
         let nanos = |duration: std::time::Duration| {
             u64::try_from(duration.as_nanos()).expect("no request takes for centuries")
         };
-        let began = precise(self.began_ms);
+        let (began, path) = (precise(self.began_ms), self.plain_path());
         let lasted = nanos(self.lasted);
         let answered = self.answered.as_ref();
         let received_bytes = self.head_bytes + self.received_bytes;
@@ -29,7 +29,7 @@ impl Trace {
             "nodename": node,
             "funcname": format!("{}.{}", self.asked.of.name(), self.asked.api),
             "time": began,
-            "path": self.path,
+            "path": path,
             "dur": lasted,
             "bytes": received_bytes + self.sent_bytes,
             "http": {
@@ -37,7 +37,7 @@ impl Trace {
                     "time": began,
                     "proto": format!("{:?}", self.version),
                     "method": self.method.as_str(),
-                    "path": self.path,
+                    "path": path,
                     "rawquery": self.query,
                     "headers": by_name(&self.headers),
                     "client": self.client.to_canonical().to_string(),

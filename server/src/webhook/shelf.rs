@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -32,7 +33,8 @@ pub(super) fn keep(folder: &Path, core: u16, number: u64, documents: &[Bytes]) -
     let documents_count = documents.len();
     let path = folder.join(format!("{core}-{number}-{documents_count}.{EXTENSION}"));
     let unfinished = folder.join(format!("{core}.new"));
-    let mut file = File::create(&unfinished)?;
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
     let mut lines = Vec::with_capacity(documents.iter().map(|one| one.len() + 1).sum());
     for document in documents {
         lines.extend_from_slice(document);

@@ -61,7 +61,7 @@ fn every_request_is_told_also_one_that_fails() {
         "s3.PutObject",
         "s3.GetObject",
         "s3.ListObjectsV1",
-        "admin.Storageinfo",
+        "admin.StorageInfo",
         "health.Live",
         "s3.ListObjectsV1",
     ];
@@ -70,7 +70,7 @@ fn every_request_is_told_also_one_that_fails() {
     assert_eq!((&put["type"], &put["nodename"]), (&4.into(), &"node:9000".into()));
     assert_eq!(
         (&put["path"], &put["custom"]["accessKey"]),
-        (&"/bucket/a%20b".into(), &ACCESS.into())
+        (&"/bucket/a b".into(), &ACCESS.into())
     );
     assert!(
         put["time"].as_str().is_some_and(|time| time.starts_with("2013-05-24T00:00:")),
@@ -137,6 +137,22 @@ fn audit(world: &World) -> Rc<RefCell<Vec<String>>> {
     });
     world.adjust(&[("MINIO_AUDIT_WEBHOOK_ENDPOINT_hook", "http://logs.example/audit")]);
     accounts
+}
+
+#[test]
+fn the_account_of_a_deletion_names_all_its_objects() {
+    let world = world();
+    let accounts = audit(&world);
+    let body = b"<Delete><Object><Key>a</Key></Object><Object><Key>b</Key><VersionId>null</VersionId></Object></Delete>";
+    let sum = crate::s3::testing::world::crc32(body);
+    assert_eq!(
+        world.ask("POST", "/bucket?delete", &[("x-amz-checksum-crc32", &sum)], body).status,
+        200
+    );
+    world.simulation.run_for(Duration::from_secs(1));
+    let account: Value = serde_json::from_str(&accounts.take()[0]).expect("JSON");
+    let named = json!([{"objectName": "a"}, {"objectName": "b", "versionId": "null"}]);
+    assert_eq!(account["api"]["objects"], named);
 }
 
 #[test]
