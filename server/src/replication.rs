@@ -112,7 +112,8 @@ impl Rules {
 
     /// Those that are other sites.
     pub fn sites(&self) -> Targets {
-        self.0.iter().filter(|rule| rule.is_for_site()).map(|rule| rule.target).collect()
+        let of_sites = self.0.iter().filter(|rule| rule.is_for_site() && rule.sends_removals);
+        of_sites.map(|rule| rule.target).collect()
     }
 
     /// Without `tags` only prefixes are asked about.

@@ -36,9 +36,9 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
     async fn follow_directory(&self, client: &Client<R>) -> Result<()> {
         let providers = self.providers().await?;
         let Some(directory) = &providers.ldap else { return Ok(()) };
-        if !client.reaches(directory).await {
+        if !client.is_whole(directory).await {
             tracing::warn!(
-                "the directory (LDAP) does not answer: access keys of people who have left it go on"
+                "the directory (LDAP) does not answer, or lacks a search base: access keys of people who have left it go on"
             );
             return Ok(());
         }

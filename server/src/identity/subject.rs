@@ -11,7 +11,7 @@ use basalt_net::mailbox::Mailbox;
 use futures_util::future::try_join;
 
 use super::{AccessKey, Error, Group, Identities, NamedPolicy, Result, Secret, User};
-use crate::policy::{BUILTIN, DENIAL, Facts, Home, Name, Policy};
+use crate::policy::{BUILTIN, DENIAL, Fact, Facts, Home, Key, Policy};
 use crate::sign_in::Guest;
 
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl Owner {
     ) -> Subject {
         let kind = if matches!(self.rights, Rights::All) { "Account" } else { "AssumedRole" };
         let mut subject = Subject { bounds, expires_ms, ..self.by(secret) };
-        subject.facts.set_text(Name::PrincipalType, kind);
+        subject.facts.set(Key::TypeOfCredentials, Fact::Text(kind.to_owned()));
         subject
     }
 }

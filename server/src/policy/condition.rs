@@ -189,6 +189,12 @@ impl Condition {
         Ok(Self { key, set, negated, if_exists, test })
     }
 
+    /// In the policy of an identity.
+    pub(super) fn read_as_by_minio(self) -> Self {
+        let is_type = self.key == Key::Named(Name::PrincipalType);
+        if is_type { Self { key: Key::TypeOfCredentials, ..self } } else { self }
+    }
+
     pub(super) fn holds(&self, facts: &Facts) -> bool {
         let fact = facts.get(&self.key);
         if let Test::Absent(wanted) = &self.test {

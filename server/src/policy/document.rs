@@ -355,7 +355,12 @@ fn conditions(value: &Json, home: Home<'_>, variables: bool) -> Result<Vec<Condi
         for (key, values) in keys {
             let operator = format!("{}{operator}", unsaid_set(operator, key, home));
             let condition = Condition::parse(&operator, key, values, variables);
-            conditions.push(condition.map_err(|flaw| flaw.at(values))?);
+            let condition = condition.map_err(|flaw| flaw.at(values))?;
+            conditions.push(if home == Home::User {
+                condition.read_as_by_minio()
+            } else {
+                condition
+            });
         }
     }
     Ok(conditions)

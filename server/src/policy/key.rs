@@ -26,6 +26,8 @@ pub enum Key {
     Named(Name),
     ExistingObjectTag(String),
     RequestObjectTag(String),
+    /// What `aws:PrincipalType` is to MinIO, which tells a user from its access keys. No policy spells it.
+    TypeOfCredentials,
 }
 
 macro_rules! names {
@@ -143,7 +145,9 @@ impl Key {
     pub fn kind(&self) -> Kind {
         match self {
             Self::Named(name) => name.kind(),
-            Self::ExistingObjectTag(_) | Self::RequestObjectTag(_) => Kind::Text,
+            Self::ExistingObjectTag(_) | Self::RequestObjectTag(_) | Self::TypeOfCredentials => {
+                Kind::Text
+            }
         }
     }
 }

@@ -63,7 +63,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             buckets = self.visible(&mut asker, buckets, limit).await?;
             // Users of a file have always been shown an empty list.
             let is_declared = asker.user().is_some_and(|user| self.inner.gate.is_reserved(user));
-            if buckets.is_empty() && prefix.is_empty() && after.is_empty() && !is_declared {
+            let is_of_all = prefix.is_empty() && after.is_empty() && region.is_none();
+            if buckets.is_empty() && is_of_all && !is_declared {
                 return Err(refusal);
             }
         }

@@ -70,9 +70,6 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         let document = RequestBody::new(body, watch, expected).document().await?;
         let mut deletions = Deletions::parse(&document)?;
-        if let Some(traced) = body.flight.traced() {
-            deletions.entries.iter().for_each(|one| traced.names(&one.key, one.version.as_deref()));
-        }
         for (index, entry) in deletions.entries.iter_mut().enumerate() {
             if index % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !asker.is_root() {
                 // A long policy takes its time for each key; others get their turn.
@@ -83,6 +80,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 let version = entry.version.as_deref();
                 deletion.may_govern =
                     self.may_govern(request, &asker, &deletion.key, version).await;
+            }
+        }
+        if let Some(traced) = body.flight.traced() {
+            // Strangers do not fill the queue of audits with long documents.
+            let (allowed, refused): (Vec<_>, Vec<_>) =
+                deletions.entries.iter().partition(|entry| entry.deletion.is_ok());
+            for entry in allowed.iter().chain(refused.first()) {
+                traced.names(&entry.key, entry.version.as_deref());
             }
         }
         let outcomes = self.delete_entries(request, &deletions.entries).await?;

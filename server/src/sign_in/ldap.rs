@@ -122,7 +122,7 @@ impl Directory {
     }
 
     /// Who has that distinguished name in it, signs in as `user`, and is in these groups.
-    pub fn guest(&self, dn: &str, user: String, groups: &[String]) -> Option<Guest> {
+    fn guest(&self, dn: &str, user: String, groups: &[String]) -> Option<Guest> {
         let written = |dn: &str| Dn::parse(dn).map(|dn| dn.to_string());
         let groups = groups.iter().filter_map(|group| written(group)).collect();
         let source = Source::Ldap { directory: self.fingerprint(), user, groups };
@@ -210,10 +210,8 @@ impl<R: Runtime> Client<R> {
                 None if entry == Entry::Group => None,
                 None => person(&mut conversation, directory, name).await?.map(|person| person.dn),
                 Some(dn) => {
-                    let every = Filter::parse("(objectClass=*)").expect("it is one");
-                    let every = every.encode(User { name: "", dn: "" });
                     let found =
-                        conversation.search(&dn.to_string(), Scope::Base, every, &[]).await?;
+                        conversation.search(&dn.to_string(), Scope::Base, every(), &[]).await?;
                     found.and_then(|found| Some(found.into_iter().next()?.dn))
                 }
             };
@@ -230,6 +228,19 @@ impl<R: Runtime> Client<R> {
         let Ok(conversation) = self.in_time(self.connect(directory)).await else { return false };
         conversation.end().await;
         true
+    }
+
+    /// Whether it answers, and has all the places that are searched: else it would deny knowing anybody.
+    pub async fn is_whole(&self, directory: &Directory) -> bool {
+        let look = async {
+            let (mut conversation, mut is_whole) = (self.connect(directory).await?, true);
+            for base in [Entry::User, Entry::Group].iter().flat_map(|of| directory.bases(*of)) {
+                is_whole &= conversation.search(base, Scope::Base, every(), &[]).await?.is_some();
+            }
+            conversation.end().await;
+            Ok(is_whole)
+        };
+        self.in_time(look).await.unwrap_or(false)
     }
 
     async fn in_time<T>(
@@ -280,6 +291,11 @@ impl<R: Runtime> Client<R> {
         conversation.end().await;
         Ok(directory.guest(&dn, name, &groups))
     }
+}
+
+/// The filter that finds any entry.
+fn every() -> Vec<u8> {
+    Filter::parse("(objectClass=*)").expect("it is one").encode(User { name: "", dn: "" })
 }
 
 async fn take_account(

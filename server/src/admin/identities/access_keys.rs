@@ -172,7 +172,7 @@ pub(super) async fn add<M: Mailbox, R: Runtime>(
     let parent = wanted.user(context.asking);
     // A guest has keys of its own too. Of others nothing is known here.
     let guest = context.asking.guest.filter(|guest| guest.name == parent);
-    make(context, &wanted, parent, guest).await
+    make(context, &wanted, parent, of_directory::as_now(context, guest).await?.as_ref()).await
 }
 
 /// Makes a key of a user's, or of a guest's.
@@ -273,6 +273,9 @@ pub(super) async fn update<M: Mailbox, R: Runtime>(
         "" => None,
         text => Some(status(text)?),
     };
+    if enabled == Some(true) {
+        of_directory::as_now(context, context.asking.guest).await?;
+    }
     let own = context.identities.read::<AccessKey>(context.asking.access_key).await?;
     let own_end = own.and_then(|key| key.expires_ms);
     let gives_time = expires_ms.is_some() || !changes.new_secret_key.is_empty();

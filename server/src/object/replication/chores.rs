@@ -122,8 +122,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok()))
     }
 
-    /// Whether the version is gone. One that was removed, and has been sent here once more, goes again.
-    pub async fn has_removed(&self, bucket: &Bucket, removal: &OwedRemoval) -> Result<bool> {
+    /// Whether the version is gone. Where the removal `is_for_sites`, one that they have sent here once more goes again, unless it
+    /// is protected by now. To any other store it may have come back on purpose.
+    pub async fn has_removed(
+        &self,
+        bucket: &Bucket,
+        removal: &OwedRemoval,
+        is_for_sites: bool,
+    ) -> Result<bool> {
         let Some(name) = VersionName::parse(&removal.name) else { return Ok(false) };
         let key = Bytes::from(removal.key.clone());
         let object = Key::new(Keyspace::Objects, bucket.incarnation, &key);
@@ -136,11 +142,21 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         };
         let has_returned = Tab::of(record.metadata()).is_replica
             && own_id(record.version()).as_str() != removal.alias;
-        if has_returned {
-            let deletion = Deletion { version: Some(name), ..Deletion::of(key) };
-            self.remove_replica(&bucket.name, &deletion).await?;
+        if !has_returned || !is_for_sites {
+            return Ok(false);
         }
-        Ok(has_returned)
+        let deletion = Deletion { version: Some(name), ..Deletion::of(key) };
+        match self.remove_replica(&bucket.name, &deletion).await {
+            Err(Error::Protected { .. }) => return Ok(false),
+            removed => removed?,
+        };
+        tracing::info!(
+            bucket = bucket.name,
+            key = removal.key,
+            version = removal.name,
+            "a version that a client has removed was sent again by a site, and is removed again"
+        );
+        Ok(true)
     }
 
     pub async fn owes_removals(&self, bucket: &Bucket) -> Result<bool> {

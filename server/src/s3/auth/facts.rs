@@ -54,6 +54,7 @@ impl Arrival {
             Caller::Anonymous => facts.set_text(Name::PrincipalType, "Anonymous"),
             Caller::User(name) => {
                 facts.set_text(Name::PrincipalType, "User");
+                facts.set(Key::TypeOfCredentials, Fact::Text("User".to_owned()));
                 facts.set_text(Name::PrincipalArn, caller.arn().expect("a user has one"));
                 facts.set_text(Name::UserName, name.as_str());
                 facts.set_text(Name::UserId, name.as_str());

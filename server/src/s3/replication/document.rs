@@ -2,7 +2,7 @@
 //! somebody believing in a copy that is not made.
 
 use crate::object::Tags;
-use crate::replication::{Rule, Rules, TargetId};
+use crate::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
 use crate::s3::error::{Code, Failure};
 use crate::s3::request::check_key;
 use crate::s3::xml::{self, Element, Writer, malformed};
@@ -65,6 +65,11 @@ fn rule(rule: &Element) -> Result<Rule, Failure> {
     let id = rule.leaf("ID")?.unwrap_or_default().to_owned();
     if id.len() > ID_BYTES_MAX {
         return Err(malformed("the ID of a rule has 255 bytes at most"));
+    }
+    if id.starts_with(SITE_RULE_PREFIX) {
+        return Err(invalid(format!(
+            "IDs that begin with {SITE_RULE_PREFIX} are for the rules of sites; choose another."
+        )));
     }
     let priority = rule.leaf("Priority")?.map_or(Ok(0), |number| number.trim().parse());
     let destination =

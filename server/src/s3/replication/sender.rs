@@ -272,7 +272,8 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
                 // The sites are other targets when their bucket has another life.
                 owed.extend(self.present_rules(source).await?.sites());
             }
-            if store.has_removed(bucket, &removal).await? {
+            let is_for_sites = !owed.is_disjoint(&source.rules.sites());
+            if store.has_removed(bucket, &removal, is_for_sites).await? {
                 let task = Task::Removal { name: &removal.name, alias: &removal.alias };
                 for (target, sent) in self.send(source, &key, &owed, task).await {
                     if matches!(sent, Some(Ok(_))) {

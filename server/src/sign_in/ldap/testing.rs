@@ -16,7 +16,7 @@ use crate::outgoing::{Destination, Line};
 pub(crate) const ACCOUNT: (&str, &str) = ("cn=reader,dc=test", "reader's word");
 
 /// An entry: its name, its password, and its attributes.
-type Entry = (&'static str, &'static str, Vec<(&'static str, &'static str)>);
+pub(crate) type Entry = (&'static str, &'static str, Vec<(&'static str, &'static str)>);
 
 /// Clones are the same.
 #[derive(Clone, Default)]
@@ -125,6 +125,9 @@ impl TestLine {
         let mut named = Reader(parts.expect(SEQUENCE).expect("attributes"));
         let wanted: Vec<&str> = std::iter::from_fn(|| named.text().ok()).collect();
         let entries = self.directory.0.entries.borrow();
+        if !entries.iter().any(|(dn, ..)| dn.to_ascii_lowercase().ends_with(&base)) {
+            return vec![outcome(0x65, 32)];
+        }
         let is_there = |dn: &str| {
             let dn = dn.to_ascii_lowercase();
             dn == base || (is_whole && dn.ends_with(&format!(",{base}")))

@@ -39,6 +39,32 @@ fn unknown() -> Refusal {
     Refusal::because(Reason::NoSuchUser, "Specified user does not exist on LDAP server")
 }
 
+/// Who has that distinguished name and signs in as `user`, as the directory tells of it now.
+pub(in crate::admin::identities) async fn still_known<M: Mailbox, R: Runtime>(
+    context: &Context<'_, M, R>,
+    dn: &str,
+    user: &str,
+) -> Result<Guest> {
+    let providers = context.identities.providers().await?;
+    let found =
+        context.directories.known(directory(&providers)?, user).await.map_err(unanswered)?;
+    let dn = Dn::parse(dn).map(|dn| dn.to_string());
+    Ok(found.filter(|found| Some(&found.name) == dn.as_ref()).ok_or_else(unknown)?)
+}
+
+/// Who has left the directory, or a group there, gets nothing lasting by credentials that have not followed yet.
+pub(super) async fn as_now<M: Mailbox, R: Runtime>(
+    context: &Context<'_, M, R>,
+    guest: Option<&Guest>,
+) -> Result<Option<Guest>> {
+    match guest {
+        Some(Guest { name, source: Source::Ldap { user, .. }, .. }) => {
+            still_known(context, name, user).await.map(Some)
+        }
+        other => Ok(other.cloned()),
+    }
+}
+
 pub(in crate::admin::identities) async fn add<M: Mailbox, R: Runtime>(
     context: &Context<'_, M, R>,
     body: &[u8],
@@ -48,7 +74,8 @@ pub(in crate::admin::identities) async fn add<M: Mailbox, R: Runtime>(
     let providers = context.identities.providers().await?;
     let directory = directory(&providers)?;
     if let Some(guest) = itself(asking, name) {
-        return make(context, &wanted, &guest.name, Some(guest)).await;
+        let now = as_now(context, Some(guest)).await?;
+        return make(context, &wanted, &guest.name, now.as_ref()).await;
     }
     asking.check(&[Action::CreateServiceAccount])?;
     if Dn::parse(name).is_some() {

@@ -12,6 +12,7 @@ use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 
 use super::{Documents, GroupEntry, KeyEntry, Mapping, UserEntry};
+use crate::admin::identities::access_keys::of_directory::still_known;
 use crate::admin::identities::access_keys::{check_reach, moment, no_such_parent, policy};
 use crate::admin::identities::groups;
 use crate::admin::identities::policies::{self, mapping, no_such_policy};
@@ -130,6 +131,11 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
     while let Some((name, put)) = done.next().await {
         told.note("users", name, name.into(), put)?;
     }
+    // Of groups that are not in the archive themselves.
+    let groups = of_groups.into_iter().filter_map(|(name, held)| Some((name, true, held?)));
+    for (name, is_group, policies) in of_directory.into_iter().chain(groups) {
+        put_entry(context, name, is_group, policies).await?;
+    }
     let mut good = Vec::with_capacity(documents.keys.len());
     for (name, entry) in &documents.keys {
         match moment(entry.expiration.as_deref()) {
@@ -156,11 +162,6 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
     let mut done = pin!(stream::iter(put).buffered(ITEMS_AT_ONCE));
     while let Some((name, put)) = done.next().await {
         told.note("serviceAccounts", name, name.into(), put)?;
-    }
-    // Of groups that are not in the archive themselves.
-    let groups = of_groups.into_iter().filter_map(|(name, held)| Some((name, true, held?)));
-    for (name, is_group, policies) in of_directory.into_iter().chain(groups) {
-        put_entry(context, name, is_group, policies).await?;
     }
     let others = documents.of_others.iter().filter(|(name, _)| Dn::parse(name).is_none());
     let others: Vec<Value> =
@@ -273,15 +274,11 @@ async fn guest_of<M: Mailbox, R: Runtime>(
     let Some(claims) = entry.claims.as_ref().filter(|claims| !claims.ldap_user.is_empty()) else {
         return Ok(None);
     };
-    let providers = context.identities.providers().await?;
-    let remedy = "set up the directory of its owner first, and import again";
-    let directory = providers.ldap.as_ref();
-    let directory = directory.ok_or_else(|| Refusal::because(Reason::DirectoryMissing, remedy))?;
-    let groups = entry.groups.as_deref().unwrap_or_default();
-    // A group that was left out may have had a denial.
-    let is_whole = groups.iter().all(|group| Dn::parse(group).is_some());
-    let guest = directory.guest(&entry.parent, claims.ldap_username.clone(), groups);
-    Ok(Some(guest.filter(|_| is_whole).ok_or_else(|| no_such_parent(&entry.parent))?))
+    if context.identities.providers().await?.ldap.is_none() {
+        let remedy = "set up the directory of its owner first, and import again";
+        return Err(Refusal::because(Reason::DirectoryMissing, remedy).into());
+    }
+    still_known(context, &entry.parent, &claims.ldap_username).await.map(Some)
 }
 
 async fn put_key<M: Mailbox, R: Runtime>(

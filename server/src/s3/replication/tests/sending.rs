@@ -272,6 +272,29 @@ fn lifecycle_rules_leave_what_is_owed() {
 }
 
 #[test]
+fn a_version_that_is_brought_back_stays_though_its_removal_is_still_owed_to_a_third() {
+    let sites = Sites::new(3);
+    let (source, here) = (&sites.worlds[0], &sites.worlds[1]);
+    refused(&set_rules(here, &rule(here, 2, "<ID>site-repl-own</ID>")), 400, "InvalidRequest");
+    replicate(here, 2, REMOVALS);
+    replicate(source, 1, EXISTING);
+    sites.down.set(Some(2));
+    put(source, "key", &[], b"data");
+    sites.worlds[..2].iter().for_each(start_sender);
+    sites.pass(5);
+    let id = here.ask("HEAD", "/bucket/key", &[], b"").header("x-amz-version-id").to_owned();
+    assert_eq!(here.ask("DELETE", &format!("/bucket/key?versionId={id}"), &[], b"").status, 204);
+    assert_eq!(source.ask("DELETE", "/bucket?replication", &[], b"").status, 200);
+    let arn = set_target(source, 1, &Value::Null).document;
+    let removal =
+        format!("remove-remote-target?bucket=bucket&arn={}", arn.as_str().expect("an ARN"));
+    ask(source, ROOT, "DELETE", &removal).is_done();
+    replicate(source, 1, EXISTING);
+    sites.pass(130);
+    assert_eq!(here.ask("GET", "/bucket/key", &[], b"").text(), "data");
+}
+
+#[test]
 fn rules_that_count_send_what_exists_wherever_their_request_was_cut_off() {
     let mut outcomes = Vec::new();
     while outcomes.last().is_none_or(|(status, _)| *status != 200) {

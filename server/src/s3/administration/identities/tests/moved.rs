@@ -173,6 +173,14 @@ fn a_policy_tells_a_user_from_its_access_keys() {
     let world = denied_where(&json!({"StringEquals": {"aws:principaltype": "AssumedRole"}}));
     is(read(&world, ANN), FOUND);
     is(read(&world, BEN), DENIED);
+    // To a bucket both are the user.
+    let of_users = json!({"StringEquals": {"aws:PrincipalType": "User"}});
+    let world = denied_where(&of_users);
+    is(read(&world, ANN), DENIED);
+    is(read(&world, BEN), FOUND);
+    let policy = json!({"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "*", "Condition": of_users}});
+    assert_eq!(world.ask("PUT", "/bucket?policy", &[], policy.to_string().as_bytes()).status, 204);
+    is(read(&world, BEN), DENIED);
 }
 
 #[test]

@@ -11,10 +11,10 @@ use crate::object::testing::WALL_START_MS;
 use crate::s3::testing::administrator::{ROOT, answer, ask, put_sealed, put_text, send};
 use crate::s3::testing::world::{Response, World};
 use crate::s3::testing::{NOW_MS, TestRequest};
+use crate::sign_in::ldap::testing::Entry;
 
-/// A directory with two people and two groups, whose policies are still to be said.
-fn with_directory(world: &World) {
-    world.directory.set(vec![
+fn people() -> Vec<Entry> {
+    vec![
         (
             "uid=ann,ou=people,dc=test",
             "ann's word",
@@ -27,7 +27,12 @@ fn with_directory(world: &World) {
         ),
         ("cn=staff,ou=groups,dc=test", "", vec![("member", "uid=ann,ou=people,dc=test")]),
         ("cn=ben,ou=groups,dc=test", "", vec![("member", "uid=nobody,dc=test"), ("uid", "ben")]),
-    ]);
+    ]
+}
+
+/// A directory with two people and two groups, whose policies are still to be said.
+fn with_directory(world: &World) {
+    world.directory.set(people());
     let (account, word) = crate::sign_in::ldap::testing::ACCOUNT;
     let said = format!(
         "server_addr=directory.test user_dn_search_base_dn=ou=people,dc=test user_dn_search_filter=(uid=%s) \
@@ -232,22 +237,40 @@ fn access_keys_follow_the_directory_while_it_answers() {
     let ann = |dn| (dn, "", vec![("uid", "ann")]);
     let her = "uid=ann,ou=people,dc=test";
     let staff = ("cn=staff,ou=groups,dc=test", "", vec![("member", her)]);
-    world.directory.set(vec![ann(her)]);
+    world.directory.set(vec![ann(her), (staff.0, "", Vec::new())]);
     assert_eq!(later(), "AccessDenied", "she has left her group");
     world.directory.set(vec![ann(her), staff.clone()]);
     assert_eq!(later(), "");
-    world.directory.set(Vec::new());
+    world.directory.set(vec![staff.clone()]);
+    assert_eq!(later(), "", "nobody at all is there");
+    world.directory.set(vec![ann("cn=another,ou=people,dc=test"), staff.clone()]);
     put_text(&world, ("POST", "idp-config/ldap/_"), "lookup_bind_password=wrong").is_done();
     assert_eq!(later(), "", "nobody says that she has left");
     let word = crate::sign_in::ldap::testing::ACCOUNT.1;
     put_text(&world, ("POST", "idp-config/ldap/_"), &format!("lookup_bind_password=\"{word}\""))
         .is_done();
-    world.directory.set(vec![ann("cn=another,ou=people,dc=test"), staff.clone()]);
     assert_eq!(later(), "InvalidAccessKeyId");
     world.directory.set(vec![ann(her), staff]);
     assert_eq!(later(), "InvalidAccessKeyId", "whoever gets her name does not get her keys");
     let told = ask(&world, ROOT, "GET", "info-service-account?accessKey=key").document;
     assert_eq!(told["accountStatus"], "off");
+}
+
+#[test]
+fn who_has_left_the_directory_gets_no_key_by_one_that_has_not_followed_yet() {
+    let world = with_key();
+    let further = json!({"accessKey": "further", "secretKey": KEY.1});
+    put_sealed(&world, KEY, OF_DIRECTORY, &further).is_done();
+    attach(&world, ("user", "ann"), "consoleAdmin").is_done();
+    world.directory.set(Vec::new());
+    let enabling = ("POST", "update-service-account?accessKey=further");
+    for (call, body) in [
+        (OF_DIRECTORY, json!({})),
+        (("PUT", "add-service-account"), json!({})),
+        (enabling, json!({"newStatus": "on"})),
+    ] {
+        put_sealed(&world, KEY, call, &body).is(404, "XMinioAdminNoSuchUser");
+    }
 }
 
 #[test]
@@ -258,7 +281,10 @@ fn access_keys_move_with_their_directory() {
     let told = import();
     assert!(told["failed"]["serviceAccounts"].to_string().contains("import again"), "{told}");
     with_directory(&new);
+    new.directory.set(Vec::new());
+    assert!(import()["failed"]["serviceAccounts"].to_string().contains("does not exist"));
     assert_eq!(read_by_key(&new), "InvalidAccessKeyId");
+    new.directory.set(people());
     assert_eq!(import()["added"]["serviceAccounts"], json!(["key"]));
     assert_eq!(read_by_key(&new), "");
     assert_eq!(new.ask_as(KEY, "PUT", "/bucket/key", &[], b"").status, 403);
