@@ -15,7 +15,7 @@ use super::nodes::Nodes;
 use super::overview::Overview;
 use super::peering::{self, NodeDial, Serving};
 use super::witness::Witness;
-use super::{Shared, errands, forming, lines};
+use super::{Ended, Shared, errands, forming, lines};
 use crate::admin::Admin;
 use crate::cluster::Cluster;
 use crate::object::Store;
@@ -106,13 +106,20 @@ pub(super) fn serve_s3(
     let metrics = s3::Metrics { are_public, page };
     let (places, nodes) = (overview.places.clone(), overview.nodes.clone());
     let look = move |topic, seen| witness.clone().ask_all(nodes.clone(), topic, seen).boxed_local();
+    let ending = shared.ending.clone();
+    // Who has ordered a restart, and waits for it, may ask before the cores have begun to stop.
+    let health = move |question| {
+        let mut answer = overview.health(question);
+        answer.is_good &= question == s3::Health::Live || ending.ended() != Ended::ToStart;
+        answer
+    };
     let node = s3::Node {
         part: Part {
             node: places.endpoint(places.this).to_owned(),
             core: runtime.core().0,
             cores: config.cores,
         },
-        health: Box::new(move |question| overview.health(question)),
+        health: Box::new(health),
         metrics,
         admin: Box::new(admin),
         look: Rc::new(look),
