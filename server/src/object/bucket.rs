@@ -390,7 +390,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     /// Whether there is no version of anything in the incarnation, on any set.
-    async fn is_empty(&self, incarnation: Incarnation) -> Result<bool> {
+    pub async fn is_empty(&self, incarnation: Incarnation) -> Result<bool> {
         for set in self.sets() {
             if self.has_versions(set, incarnation).await? {
                 return Ok(false);

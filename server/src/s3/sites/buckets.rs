@@ -112,10 +112,16 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         let (mark, wanted) = match (found, wanted) {
             (None, None) => return Ok(0),
             (Some(found), None) => {
-                if store.owes_removals(&store.bucket(name).await?).await? {
-                    return Err(Failure::new(Code::BucketNotEmpty, REMOVALS_OWED));
-                }
-                match store.delete_bucket(name).await {
+                // One that stays does not wait for its removals: these may wait behind versions that need it at the others.
+                let bucket = store.bucket(name).await?;
+                let deleted = match store.is_empty(bucket.incarnation).await? {
+                    false => Err(Error::BucketNotEmpty),
+                    true if store.owes_removals(&bucket).await? => {
+                        return Err(Failure::new(Code::BucketNotEmpty, REMOVALS_OWED));
+                    }
+                    true => store.delete_bucket(name).await,
+                };
+                match deleted {
                     Ok(()) => {
                         announce(Kind::BucketRemoved);
                         server.forget_targets(name).await;

@@ -91,6 +91,24 @@ fn a_slow_upload_to_a_bucket_that_was_just_made_reaches_the_others() {
     assert_eq!(sites.s3(1, "HEAD", "/bucket/key", b"").status, 200);
 }
 
+#[test]
+fn a_bucket_that_has_versions_comes_back_though_it_owes_removals() {
+    let sites = Sites::joined(2);
+    assert_eq!(sites.s3(0, "PUT", "/bucket", b"").status, 200);
+    sites.settle();
+    sites.cut_off.replace([0].into());
+    assert_eq!(sites.s3(0, "DELETE", "/bucket", b"").status, 204);
+    remove(&sites, 1, &put(&sites, 1));
+    let version = put(&sites, 1);
+    sites.heal();
+    // Site 1 hears of the bucket, and never that its removal has arrived.
+    sites.loses.replace(Some(|sent| sent.request.method == "HEAD"));
+    sites.settle();
+    assert_eq!(sites.s3(0, "HEAD", "/bucket", b"").status, 200);
+    sites.heal();
+    await_arrival(&sites, 0, &version);
+}
+
 fn run(seed: u64) {
     let sites = Sites::seeded(3, seed);
     let below = |bound: usize| sites.worlds[0].runtime.random_u64() as usize % bound;
