@@ -28,7 +28,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             if is_in_charge().await
                 && let Err(error) = self.follow_directory(client).await
             {
-                tracing::debug!(%error, "access keys are compared with the directory later");
+                tracing::warn!(%error, "access keys were not compared with the directory: those of people who have left it go on until the next try");
             }
         }
     }

@@ -66,6 +66,13 @@ fn what_is_changed_binds_everywhere_once_it_is_published() {
         set(&here, "alice", Some(User { groups, ..user("alice-secret") })).await;
         here.publish().await.expect("published");
         assert_eq!(found(&there, "alice").await, alice(1));
+        set::<Group>(&here, "staff", Some(Group::default())).await;
+        here.publish().await.expect("published");
+        let subject =
+            there.subject("alice").await.expect("the drives answer").expect("she is there");
+        let denial = Rc::new(subject::parse("denial", crate::policy::DENIAL).expect("understood"));
+        let is_shut_out = matches!(&subject.rights, Rights::Of(policies) if *policies == [denial]);
+        assert!(is_shut_out, "the group is switched off");
         set(&here, "staff", Some(Group { enabled: true, ..Group::default() })).await;
         here.publish().await.expect("published");
         assert_eq!(found(&there, "alice").await, alice(0), "the group has lost its policies");
