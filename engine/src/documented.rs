@@ -22,6 +22,7 @@ use crate::units::{
     Ballot, BlockCount, BlockIndex, DeploymentId, DriveId, Epoch, Incarnation, Key, Keyspace,
     OperationId, PayloadId, SET_DRIVES_MAX, SetIndex, Slot, VersionId,
 };
+use crate::veil::{Veil, Veils, veiled_keys};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/format.md");
 const OWNER: FrameOwner = FrameOwner { drive: DriveId(7), salt: 0x5a17 };
@@ -125,6 +126,12 @@ fn record() -> Record {
     })
 }
 
+fn veiled_entry() -> Entry {
+    let ([key, _], mut covered) = (veiled_keys(), Vec::new());
+    Veil([0x7e; 32]).cover(&key, b"state", &mut covered);
+    Entry::KeyVeiled { key, covered: covered.into() }
+}
+
 #[test]
 fn the_superblock() {
     let superblock = Superblock {
@@ -137,6 +144,7 @@ fn the_superblock() {
         sets: SetCount { founded: 1, formed: 2 },
         forming: true,
         salt: OWNER.salt,
+        veils: Veils::default(),
         regions: Regions {
             journal: extent(256, 8192),
             segments_start: BlockIndex(8448),
@@ -156,7 +164,11 @@ fn the_superblock() {
         map: map(),
     };
     let shown = check("superblock", &superblock.encode(1));
-    assert_eq!(Superblock::decode(&shown, 1), Some(superblock));
+    assert_eq!(Superblock::decode(&shown, 1), Some(superblock.clone()));
+    let veils = Veils { present: Some(Veil([1; 32])), former: Some(Veil([2; 32])) };
+    let veiled = Superblock { format: 3, veils, ..superblock }.encode(1);
+    assert_eq!((&veiled[464..496], &veiled[496..528]), (&[1; 32][..], &[2; 32][..]));
+    assert!(page().contains("| 464..496, 496..528 |"));
 }
 
 #[test]
@@ -212,6 +224,7 @@ fn each_kind_of_entry() {
         ("bucket-reopened", Entry::BucketReopened { incarnation: Incarnation(0x0a) }),
         ("map", Entry::Map(map())),
         ("mark", Entry::Mark),
+        ("key-veiled", veiled_entry()),
     ];
     for (name, entry) in entries {
         let mut written = BytesMut::new();

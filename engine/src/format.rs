@@ -27,6 +27,8 @@ pub use frame::{
 };
 
 /// The format in which drives are made, and the newest that is understood.
-pub const FORMAT: u16 = 2;
+pub const FORMAT: u16 = 3;
+/// It differs only in that it has no [`crate::veil`].
+pub const UNVEILED_FORMAT: u16 = 2;
 /// That of the first release.
 pub const FORMER_FORMAT: u16 = 1;

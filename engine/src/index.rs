@@ -30,6 +30,7 @@ pub mod range;
 mod recent;
 mod replay;
 pub mod rows;
+mod veiling;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +43,7 @@ use recent::Recent;
 pub use rows::{Held, Payload, Place};
 use rows::{Marks, marks_of_key, payload_name, table_of};
 use smallvec::SmallVec;
+use veiling::Veiling;
 
 use crate::acceptor::KeyState;
 use crate::format::Stored;
@@ -76,6 +78,7 @@ pub struct Index {
     /// Rows are set here alone; others write and merge its runs, and read its pages.
     pub tree: Tree,
     pub counts: Counts,
+    pub veiling: Veiling,
     keys: Recent<Key, KeyEntry>,
     payloads: Recent<PayloadId, Payload>,
     /// Payloads whose only place is the journal, with the mutations that put them there; and their bytes.
@@ -105,6 +108,7 @@ impl Index {
             position,
             regions,
             counts: Counts::default(),
+            veiling: Veiling::default(),
             keys: Recent::new(tree.salt()),
             payloads: Recent::new(tree.salt()),
             tree,
@@ -157,6 +161,7 @@ impl Index {
             self.set_key(key, state);
             return Freed::new();
         }
+        self.veiling.note_other_records(key);
         let before = names(old, self.set, self.position);
         let after = names(&state, self.set, self.position);
         // A completion may have chosen a part that is overwritten after that: whether anything needs
@@ -191,7 +196,7 @@ impl Index {
         }
         if let Some(table) = to {
             self.value.clear();
-            state.encode_compact(key.bucket(), &mut self.value);
+            self.veiling.encode(key, &state, &mut self.value);
             self.tree.set(&table.subject(key.as_bytes()), from == to, Some(&self.value));
         }
         for ((table, was), (_, is)) in marks_of_key(old).into_iter().zip(marks_of_key(&state)) {

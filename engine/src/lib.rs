@@ -37,5 +37,6 @@ pub mod turns;
 pub mod unfinished;
 pub mod units;
 pub mod usage;
+pub mod veil;
 
 pub use error::{Class, Error, Result};

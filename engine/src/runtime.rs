@@ -134,6 +134,16 @@ impl Random for GlommioRuntime {
     fn random_u64(&self) -> u64 {
         self.core.random.next()
     }
+    fn random_secret(&self) -> [u8; 32] {
+        kernel_random().expect("the kernel had random bytes when this core began")
+    }
+}
+
+fn kernel_random() -> std::io::Result<[u8; 32]> {
+    let mut bytes = [0u8; 32];
+    // SAFETY: `bytes` is valid for 32 bytes of writing.
+    let length = unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), bytes.len(), 0) };
+    if length == 32 { Ok(bytes) } else { Err(std::io::Error::last_os_error()) }
 }
 
 impl Spawn for GlommioRuntime {
@@ -149,12 +159,7 @@ pub(crate) struct Generator {
 
 impl Generator {
     fn from_kernel() -> std::io::Result<Self> {
-        let mut seed = [0u8; 32];
-        // SAFETY: `seed` is valid for 32 bytes of writing.
-        let length = unsafe { libc::getrandom(seed.as_mut_ptr().cast(), seed.len(), 0) };
-        if length != 32 {
-            return Err(std::io::Error::last_os_error());
-        }
+        let seed = kernel_random()?;
         let mut state = [0u64; 4];
         for (word, bytes) in state.iter_mut().zip(seed.chunks_exact(8)) {
             *word = u64::from_le_bytes(bytes.try_into().expect("eight bytes"));

@@ -49,6 +49,8 @@ pub trait Random {
     fn random_u128(&self) -> u128 {
         u128::from(self.random_u64()) << 64 | u128::from(self.random_u64())
     }
+    /// Bytes that cannot be told from anything else that was drawn.
+    fn random_secret(&self) -> [u8; 32];
 }
 
 pub trait Spawn {

@@ -17,6 +17,7 @@ use crate::seam::{Storage, WriteSync};
 use crate::units::{
     BLOCK_BYTES, BlockCount, BlockIndex, DeploymentId, DriveId, SET_DRIVES_MAX, SetIndex,
 };
+use crate::veil::{VEIL_BYTES, Veil, Veils};
 
 /// Where the copies stand.
 pub const COPIES: [BlockIndex; 4] =
@@ -30,10 +31,12 @@ const MAP_AT: usize = 176;
 const LENGTH: usize = MAP_AT + map_bytes(SET_DRIVES_MAX);
 /// Of the map. Zeros stand there on drives of releases that know no generations.
 const GENERATION_AT: usize = LENGTH.next_multiple_of(4);
+/// The present one and the former one; zeros where there is none.
+const VEILS_AT: [usize; 2] = [GENERATION_AT + 4, GENERATION_AT + 4 + VEIL_BYTES];
 const CRC_AT: usize = BLOCK_BYTES - 8;
 const FORMING: u8 = 1;
 
-const _: () = assert!(LENGTH <= CRC_AT);
+const _: () = assert!(VEILS_AT[1] + VEIL_BYTES <= CRC_AT);
 const _: () = assert!(COPIES[3].0 < REGION_END.0);
 
 /// Where the regions of a drive stand; fixed when it is formatted.
@@ -101,6 +104,7 @@ pub struct Superblock {
     pub forming: bool,
     /// Mixed into the checksums of frames; see `format`.
     pub salt: u64,
+    pub veils: Veils,
     pub regions: Regions,
     /// Starts of the process that the root covers.
     pub life: u64,
@@ -149,6 +153,9 @@ impl Superblock {
         put_map(&mut map, &self.map);
         put(MAP_AT, &map);
         put(GENERATION_AT, &self.map.generation.to_le_bytes());
+        for (at, veil) in VEILS_AT.into_iter().zip([self.veils.present, self.veils.former]) {
+            put(at, &veil.map_or([0; VEIL_BYTES], |veil| veil.0));
+        }
         let crc = crc64(&buffer[..CRC_AT]);
         buffer[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
         buffer
@@ -176,6 +183,9 @@ impl Superblock {
         let segment_length = BlockCount(read_u64(block, 104));
         let journal = extent(80)?;
         let journal_at = BlockIndex(read_u64(block, 152));
+        let [present, former] = VEILS_AT.map(|at| {
+            block[at..].first_chunk().copied().filter(|veil| *veil != [0; VEIL_BYTES]).map(Veil)
+        });
         let superblock = Self {
             format: read_u16(block, 8),
             sequence: read_u64(block, 48),
@@ -186,6 +196,7 @@ impl Superblock {
             sets: SetCount { founded: read_u16(block, 68), formed: read_u16(block, 70) },
             forming: block[11] & FORMING != 0,
             salt: read_u64(block, 72),
+            veils: Veils { present, former },
             regions: Regions {
                 journal,
                 segments_start: BlockIndex(read_u64(block, 96)),
@@ -200,7 +211,8 @@ impl Superblock {
             },
         };
         let in_journal = journal_at >= journal.start && journal_at <= journal.end();
-        (segment_length.0 > 0 && in_journal).then_some(superblock)
+        let has_its_veil = present.is_some() == (superblock.format == FORMAT);
+        (segment_length.0 > 0 && in_journal && has_its_veil).then_some(superblock)
     }
 }
 
@@ -328,6 +340,7 @@ mod tests {
             sets: SetCount { founded: 2, formed: 11 },
             forming: true,
             salt: 5,
+            veils: Veils::default().exchanged([1; VEIL_BYTES]).exchanged([2; VEIL_BYTES]),
             regions: Regions {
                 journal: Extent { start: REGION_END, length: BlockCount(64) },
                 segments_start: BlockIndex(320),

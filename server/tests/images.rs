@@ -23,15 +23,16 @@ use sha2::{Digest, Sha256};
 
 /// The format in which this release leaves a drive. A release that has another one brings the drives of former
 /// ones over while it serves: then this number changes, and with it what docs/format.md says.
-const FORMAT: u16 = 2;
+const FORMAT: u16 = 3;
 /// Between two looks at the format of the drives, and how many there are: for far longer than it takes.
 const LOOKS: (Duration, usize) = (Duration::from_millis(50), 1200);
 const DRIVES: [&str; 8] = ["d1", "d2", "d3", "d4", "e1", "e2", "e3", "e4"];
 /// Uploads that nobody finishes are given up after a while, which has passed.
-const VARIABLES: [(&str, &str); 3] = [
+const VARIABLES: [(&str, &str); 4] = [
     ("BASALT_ROOT_USER", USER),
     ("BASALT_ROOT_PASSWORD", SECRET),
     ("BASALT_API_STALE_UPLOADS_EXPIRY", "36500d"),
+    ("MINIO_KMS_SECRET_KEY", "images:BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc="),
 ];
 
 /// A request that reads, and what was answered. Times are told in whole seconds since.

@@ -1,4 +1,4 @@
-//! The examples of format 2: an index of one key and one payload.
+//! The examples of the tree: an index of one key and one payload.
 
 use bytes::BytesMut;
 

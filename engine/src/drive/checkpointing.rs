@@ -7,6 +7,9 @@
 //! 5. write the manifest; flush; write the superblock, which flushes too;
 //! 6. free the journal up to the boundary, and the pieces that the manifest does without.
 //!
+//! Where the drive's [`crate::veil`] is being exchanged, the veiled keys are set anew first, and checkpoints follow each
+//! other until that is over.
+//!
 //! Until step 5 is done the former checkpoint and the whole journal stand. When a step before it
 //! fails, the next checkpoint goes on from what was reached. When writing the superblock
 //! fails, nobody knows which checkpoint counts: the drive is fenced.
@@ -19,10 +22,12 @@ use crate::buffer::Buffer;
 use crate::checkpoint::linked;
 use crate::error::Result;
 use crate::format::{Extent, FORMAT, FrameKind, body_crc, encode_frame, frame_blocks};
+use crate::index::memory::Needs;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Stream;
 use crate::superblock::{self, ManifestPlace, Root, Superblock};
 use crate::units::{BlockCount, DriveId};
+use crate::veil::{Veils, veiled_keys};
 
 /// A frame has so much of a manifest, at most, for each block of a segment: 256 KiB as a rule.
 const MANIFEST_BYTES_PER_BLOCK: usize = 16;
@@ -52,9 +57,15 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let drive = Rc::clone(self);
         self.run_once(|drive| &drive.checkpoints, async move {
             drive.damaged().map_or(Ok(()), Err)?;
-            let result = drive.write_checkpoint(drive.id()).await;
+            let mut result = drive.write_checkpoint(drive.id()).await;
+            while result.is_ok() && drive.state.borrow().index.veiling.wants_checkpoint() {
+                result = drive.write_checkpoint(drive.id()).await;
+            }
             if let Err(error) = &result {
                 tracing::warn!(%error, "a checkpoint failed");
+                if drive.state.borrow().index.veiling.wants_checkpoint() {
+                    drive.tidy_later();
+                }
             }
             drive.merge_runs();
             drive.discard_emptied();
@@ -69,7 +80,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
     }
 
-    /// Sees to a checkpoint where it gives room back: at once for much, else if none comes by itself.
+    /// Sees to a checkpoint where it gives room back: at once for much, else if none comes by itself. And at once where
+    /// it exchanges the veil.
     pub(super) fn tidy_up(self: &Rc<Self>) {
         let state = self.state.borrow();
         let tree = &state.index.tree;
@@ -78,27 +90,36 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let is_littered = tree.memtable().shadowing() >= LITTER.0
             || retired >= LITTER.1
             || tree.memtable().memory_bytes() >= LOOSE_BYTES;
+        let owes_exchange = state.index.veiling.wants_checkpoint();
         drop(state);
-        if is_much {
+        if is_much || owes_exchange {
             self.try_checkpoint();
         }
-        if is_littered && !self.will_tidy.replace(true) {
-            let (runtime, drive) = (self.runtime.clone(), Rc::downgrade(self));
-            self.runtime.spawn(async move {
-                runtime.sleep(TIDY_AFTER).await;
-                let Some(drive) = drive.upgrade() else { return };
-                drive.will_tidy.set(false);
-                match drive.checkpoints.since(runtime.now()) >= TIDY_AFTER {
-                    _ if drive.check_sound().is_err() => {}
-                    true => drive.try_checkpoint(),
-                    false => drive.tidy_up(),
-                }
-            });
+        if is_littered || (owes_exchange && self.checkpoints.failure().is_some()) {
+            self.tidy_later();
         }
+    }
+
+    fn tidy_later(self: &Rc<Self>) {
+        if self.will_tidy.replace(true) {
+            return;
+        }
+        let (runtime, drive) = (self.runtime.clone(), Rc::downgrade(self));
+        self.runtime.spawn(async move {
+            runtime.sleep(TIDY_AFTER).await;
+            let Some(drive) = drive.upgrade() else { return };
+            drive.will_tidy.set(false);
+            match drive.checkpoints.since(runtime.now()) >= TIDY_AFTER {
+                _ if drive.check_sound().is_err() => {}
+                true => drive.try_checkpoint(),
+                false => drive.tidy_up(),
+            }
+        });
     }
 
     /// The superblock that stands is that `of` this drive.
     pub(super) async fn write_checkpoint(self: &Rc<Self>, of: DriveId) -> Result<()> {
+        self.leave_former_veil().await?;
         let boundary = self.journal.boundary();
         self.write_changes().await?;
         let mut superblock = self.state.borrow().superblock.clone();
@@ -116,6 +137,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         // One flush for both: nothing points to the manifest before the superblock does.
         self.flush().await?;
         superblock.sequence += 1;
+        superblock.veils = self.next_veils(superblock.format);
         superblock.root =
             Root { manifest, journal_at: boundary.at, journal_sequence: boundary.sequence };
         let switching = async {
@@ -128,6 +150,28 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.state.borrow_mut().segments.collect(self.journal.durable_reached());
         self.journal.release(boundary);
         Ok(())
+    }
+
+    /// Sees to it that a checkpoint which begins now does without the former veil.
+    async fn leave_former_veil(&self) -> Result<()> {
+        if self.state.borrow().superblock.veils.former.is_some() {
+            // Entries that wait for their batch would stand behind the boundary.
+            self.journal.durable(self.journal.last()).await?;
+            self.recall(&Needs { digests: &veiled_keys(), ..Needs::default() }).await?;
+            self.state.borrow_mut().index.veil_anew();
+        }
+        Ok(())
+    }
+
+    /// Of a checkpoint in `format` whose rows are written.
+    fn next_veils(&self, format: u16) -> Veils {
+        let state = self.state.borrow();
+        let veils = Veils { former: None, ..state.superblock.veils };
+        let lacks_one = format == FORMAT && veils.present.is_none();
+        match lacks_one || state.index.veiling.is_worn() {
+            true => veils.exchanged(self.runtime.random_secret()),
+            false => veils,
+        }
     }
 
     /// Steps 2 and 3.
@@ -214,12 +258,14 @@ impl State {
             tracing::info!(
                 set = written.set.0,
                 position = written.position,
-                "drive went over to format 2: releases before this one cannot open it any more"
+                "drive went over to format {FORMAT}: releases before this one cannot open it any more"
             );
         }
         self.superblock.format = written.format;
         self.superblock.sequence = written.sequence;
         self.superblock.root = written.root;
+        self.superblock.veils = written.veils;
+        self.index.veiling.switch_to(written.veils);
     }
 
     pub(super) fn release_retired(&mut self, count: usize) {

@@ -15,7 +15,7 @@ use crate::checkpoint::former::{Manifest, Run};
 use crate::error::Result;
 use crate::format::{Entry, Extent, FrameKind, MalformedEntry};
 use crate::index::counts::Counted;
-use crate::index::rows::{payload_of, state_of};
+use crate::index::rows::payload_of;
 use crate::index::{Index, Place};
 use crate::seam::{Runtime, Storage};
 use crate::superblock::ManifestPlace;
@@ -32,12 +32,12 @@ pub(super) struct Former {
     pub(super) manifest: Manifest,
     /// What was frozen, and stands in none of its runs: buckets, keys and payloads, in this order.
     unwritten: BTreeMap<(u8, Subject), Entry>,
-    /// The next checkpoint is of format 2.
+    /// The next checkpoint is of the present format.
     is_left: bool,
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Goes over to format 2, for good.
+    /// Goes over to the present format, for good.
     pub async fn leave_former_format(self: &Rc<Self>) -> Result<()> {
         match &mut self.state.borrow_mut().former {
             Some(former) => former.is_left = true,
@@ -129,7 +129,7 @@ fn entry_of(
             _ => None,
         },
         // One that is gone stands in the other table: nothing is purged in format 1.
-        Table::Keys | Table::Spent => state_of(row)?.map(|(key, state)| {
+        Table::Keys | Table::Spent => index.state_in(row)?.map(|(key, state)| {
             let mut encoded = BytesMut::new();
             state.encode(&mut encoded);
             (1, Entry::KeySet { key, state: encoded.freeze() })

@@ -16,7 +16,7 @@ use crate::checkpoint::former::Manifest;
 use crate::checkpoint::read_runs;
 use crate::error::{Class, Error, Result};
 use crate::flush::Flushes;
-use crate::format::{Entry, Extent, FORMAT, FORMER_FORMAT};
+use crate::format::{Entry, Extent, FORMAT, FORMER_FORMAT, UNVEILED_FORMAT};
 use crate::index::Index;
 use crate::index::counts::Counts;
 use crate::journal::replay::{Replayed, replay};
@@ -32,6 +32,7 @@ use crate::tree::scan::{Scan, Step};
 use crate::tree::{Table, Tree};
 use crate::turns::Turns;
 use crate::units::{BlockCount, DeploymentId, DriveId, SetIndex};
+use crate::veil::Veils;
 
 /// Journal of a drive that is large enough for it.
 const JOURNAL_BLOCKS: BlockCount = BlockCount(32 << 20 >> 12);
@@ -79,6 +80,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             sets: format.sets,
             forming: true,
             salt: runtime.random_u64(),
+            veils: Veils::default().exchanged(runtime.random_secret()),
             regions,
             life: 0,
             root: Root { manifest: None, journal_at: regions.journal.start, journal_sequence: 1 },
@@ -101,11 +103,18 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         sets: SetCount,
         memory_bytes: u64,
     ) -> Result<Rc<Self>> {
-        let mut superblock = superblock::open(&storage)
+        let found = superblock::open(&storage)
             .await?
             .ok_or(Error::Unavailable { reason: "it is not formatted" })?;
-        if superblock.sets.formed < sets.formed {
+        let mut superblock = found.clone();
+        if found.sets.formed < sets.formed {
             superblock.sets = sets;
+        }
+        if found.format == UNVEILED_FORMAT {
+            superblock.format = FORMAT;
+            superblock.veils = found.veils.exchanged(runtime.random_secret());
+        }
+        if superblock != found {
             superblock.sequence += 1;
             superblock::write(&storage, &superblock).await?;
         }
@@ -314,6 +323,7 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
 pub(super) fn index_of(superblock: &Superblock, runs: Runs, memory_bytes: u64) -> Index {
     let Superblock { set, position, regions, salt, .. } = *superblock;
     let mut index = Index::new(set, position, regions, Tree::new(salt, runs), memory_bytes);
+    index.veiling.switch_to(superblock.veils);
     index.make_room(0);
     index
 }

@@ -9,7 +9,6 @@ use crate::checksum::{RUN_BLOCKS, RunChecksums, checksum_block, split_by_run};
 use crate::error::{Error, Result};
 use crate::format::{Entry, Extent, Stored};
 use crate::index::memory::Needs;
-use crate::index::rows::state_of;
 use crate::index::{Index, Place, tells_of};
 use crate::journal::Mutation;
 use crate::request::{Reply, RunRead, SmallShard};
@@ -66,8 +65,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let prefix = self.state.borrow().index.archives_prefix(&origin.key);
         let Some(prefix) = prefix.filter(|_| !is_told) else { return Ok(is_told) };
         let archives = Scan::of(Selection::All.tables(), prefix.as_bytes());
-        let mut visit = |_: &Index, row: Row<'_>| {
-            is_told = state_of(row)?.is_some_and(|(_, state)| tells(&state));
+        let mut visit = |index: &Index, row: Row<'_>| {
+            is_told = index.state_in(row)?.is_some_and(|(_, state)| tells(&state));
             Ok(if is_told { Step::Stop } else { Step::Next })
         };
         self.reader().walk(&mut archives.within(prefix.as_bytes()), &mut visit).await?;
@@ -329,7 +328,7 @@ impl State {
         for key in needed_by {
             let updated = self.index.update(key, |state| state.unsettle());
             if updated.changed {
-                mutation.push(&self.key_entry(key));
+                mutation.push(&self.index.key_entry(key));
                 self.index.set_mutation(key, number);
             }
         }

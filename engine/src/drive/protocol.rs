@@ -7,8 +7,6 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use bytes::BytesMut;
-
 use super::{Drive, Pending, State};
 use crate::acceptor::KeyState;
 use crate::error::Result;
@@ -333,7 +331,7 @@ impl State {
         }
         if updated.changed {
             self.index.set_mutation(step.key, number);
-            mutation.push(&self.key_entry(step.key));
+            mutation.push(&self.index.key_entry(step.key));
             push_freed(&mut mutation, &updated.freed);
             self.release(updated.freed, number);
         }
@@ -361,14 +359,6 @@ impl State {
             mutation.push(&place.entry(payload, origin.clone()));
             self.hold(payload, Held { origin, place, mutation: number });
         }
-    }
-
-    /// The entry that says what the drive knows of `key`.
-    pub(super) fn key_entry(&self, key: &Key) -> Entry {
-        let state = self.index.key(key).expect("the key is in the index");
-        let mut encoded = BytesMut::with_capacity(state.encoded_bytes());
-        state.encode(&mut encoded);
-        Entry::KeySet { key: key.clone(), state: encoded.freeze() }
     }
 
     /// Refuses a record that would add to a closing bucket or a full drive.

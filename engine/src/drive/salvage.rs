@@ -23,7 +23,6 @@ use crate::acceptor::KeyState;
 use crate::error::{Class, Error, Result};
 use crate::format::{Entry, MalformedEntry, Stored};
 use crate::index::memory::Needs;
-use crate::index::rows::state_of;
 use crate::index::{Index, Payload};
 use crate::journal::Boundary;
 use crate::seam::{Runtime, Storage};
@@ -156,7 +155,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             self.write_what_is_due(tell).await?;
         }
         for mut keys in [Table::Keys, Table::Spent].map(|table| Scan::of(&[table], &[])) {
-            while let next = old.readable(&mut keys, |_, row| state_of(row)).await?
+            while let next = old.readable(&mut keys, Index::state_in).await?
                 && !next.is_empty()
             {
                 self.take_keys(next).await?;

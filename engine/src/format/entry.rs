@@ -92,6 +92,11 @@ pub enum Entry {
         key: Key,
         state: Bytes,
     },
+    /// The same, under the drive's [`crate::veil`].
+    KeyVeiled {
+        key: Key,
+        covered: Bytes,
+    },
     /// A certificate for a key. The one entry that is applied to a state instead of replacing it;
     /// `KeyState::certify` does nothing to a newer state.
     Certified {
@@ -149,6 +154,7 @@ impl Entry {
             Self::BucketReopened { .. } => 8,
             Self::Map(_) => 9,
             Self::Mark => 10,
+            Self::KeyVeiled { .. } => 11,
         }
     }
 
@@ -161,7 +167,7 @@ impl Entry {
         out.put_bytes(0, 3);
         match self {
             Self::Start { life } => out.put_u64_le(*life),
-            Self::KeySet { key, state } => {
+            Self::KeySet { key, state } | Self::KeyVeiled { key, covered: state } => {
                 put_key(out, key);
                 out.put_slice(state);
             }
@@ -242,6 +248,10 @@ impl Entry {
                 Self::Map(SetMap { generation, ..map })
             }
             10 => Self::Mark,
+            11 => Self::KeyVeiled {
+                key: fields.key()?,
+                covered: Bytes::copy_from_slice(fields.rest()),
+            },
             _ => return Err(MalformedEntry("kind")),
         };
         if !fields.rest().is_empty() {

@@ -5,7 +5,7 @@ use crate::checksum::crc64;
 use crate::record::{read_u16, read_u32, read_u64, read_u128};
 use crate::units::{BlockCount, BlockIndex, DriveId};
 
-/// Of the header, which is the same in both formats.
+/// Of the header, which is the same in all formats.
 const VERSION: u16 = 1;
 /// Bytes of a frame before its body.
 pub const FRAME_HEADER_BYTES: usize = 72;

@@ -2,7 +2,7 @@
 //! What should be and what is are compared as sums of hashes, so nothing has to be looked up.
 
 use super::counts::Counts;
-use super::rows::{marks_of_key, payload_name, state_of, table_of};
+use super::rows::{marks_of_key, payload_name, table_of};
 use super::{Index, Payload, payloads_here};
 use crate::acceptor::KeyState;
 use crate::format::{Extent, MalformedEntry, Span, Stored};
@@ -26,7 +26,7 @@ impl Audit {
     pub fn visit(&mut self, index: &Index, row: Row<'_>) -> Result<(), MalformedEntry> {
         match Table::ALL[usize::from(row.subject[0])] {
             Table::Keys | Table::Spent => {
-                let Some((key, state)) = state_of(row)? else { return Ok(()) };
+                let Some((key, state)) = index.state_in(row)? else { return Ok(()) };
                 self.find(row.subject);
                 let marks = marks_of_key(&state).into_iter().filter(|(_, is)| *is);
                 for table in marks.map(|(table, _)| table).chain(table_of(&state)) {

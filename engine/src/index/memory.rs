@@ -91,7 +91,7 @@ impl Index {
 
     fn recall_key(&mut self, key: &Key, lent: &Lent) -> Result<&KeyState, Lack> {
         if !self.keys.renew(key) {
-            let decode = |value: &[u8]| KeyState::decode_compact(key.bucket(), value);
+            let decode = |value: &[u8]| self.veiling.decode(key, value);
             let get = |table: Table| self.tree.get(&table.subject(key.as_bytes()), lent, decode);
             let state = match get(Table::Keys)? {
                 Some(state) => state,

@@ -7,7 +7,6 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher13;
 
 use super::Index;
-use super::rows::state_of;
 use crate::format::MalformedEntry;
 use crate::request::RangeHash;
 use crate::tree::Row;
@@ -48,7 +47,7 @@ impl HashWalk {
     }
 
     pub fn visit(&mut self, index: &Index, row: Row<'_>) -> Result<Step, MalformedEntry> {
-        let Some((key, state)) = state_of(row)? else { return Ok(Step::Next) };
+        let Some((key, state)) = index.state_in(row)? else { return Ok(Step::Next) };
         if self.hashed == self.limit || self.looked_at == LOOKED_AT_FACTOR * self.limit {
             self.is_more = true;
             return Ok(Step::Stop);

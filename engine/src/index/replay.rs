@@ -21,6 +21,12 @@ impl Index {
                     keys.push(key.clone());
                     payloads.extend(self.named_by(&KeyState::decode(state).unwrap_or_default()));
                 }
+                Entry::KeyVeiled { key, covered } => {
+                    keys.push(key.clone());
+                    payloads.extend(
+                        self.named_by(&self.veiling.lift(key, covered).unwrap_or_default()),
+                    );
+                }
                 Entry::Certified { key, .. } => keys.push(key.clone()),
                 Entry::Placed { payload, .. }
                 | Entry::Small { payload, .. }
@@ -40,6 +46,10 @@ impl Index {
         match entry {
             Entry::KeySet { key, state } => {
                 let Ok(state) = KeyState::decode(&state) else { return false };
+                self.replay(&key, state);
+            }
+            Entry::KeyVeiled { key, covered } => {
+                let Some(state) = self.veiling.lift(&key, &covered) else { return false };
                 self.replay(&key, state);
             }
             Entry::Certified { key, certificate, settled } => {

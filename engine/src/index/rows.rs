@@ -90,13 +90,6 @@ pub fn key_of(row: Row<'_>) -> Result<Key, MalformedEntry> {
     Key::from_stored(Bytes::copy_from_slice(row.name())).ok_or(MalformedEntry("key"))
 }
 
-/// The key of a row with its state, unless it is gone.
-pub fn state_of(row: Row<'_>) -> Result<Option<(Key, KeyState)>, MalformedEntry> {
-    let Some(value) = row.value else { return Ok(None) };
-    let key = key_of(row)?;
-    Ok(Some(KeyState::decode_compact(key.bucket(), value)?).map(|state| (key, state)))
-}
-
 pub fn payload_name(payload: PayloadId) -> [u8; 16] {
     payload.0.to_be_bytes()
 }

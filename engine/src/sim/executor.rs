@@ -227,6 +227,13 @@ impl World {
         self.state.borrow_mut().groups[group].prng.next_u64()
     }
 
+    /// Follows from what has happened so far, and changes nothing of what is drawn afterwards.
+    pub(super) fn draw_secret(&self) -> [u8; 32] {
+        let state = self.state.borrow();
+        let mut prng = Prng::new(state.hash ^ state.now_ns);
+        std::array::from_fn(|_| prng.next_u64() as u8)
+    }
+
     pub(super) fn with_wall<T>(
         &self,
         group: usize,

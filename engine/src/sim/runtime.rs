@@ -118,6 +118,9 @@ impl Random for SimRuntime {
     fn random_u64(&self) -> u64 {
         self.world.draw_in_group(self.group)
     }
+    fn random_secret(&self) -> [u8; 32] {
+        self.world.draw_secret()
+    }
 }
 
 impl Spawn for SimRuntime {

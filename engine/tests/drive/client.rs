@@ -7,6 +7,7 @@ use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::sim::Prng;
 use basalt_engine::units::{Ballot, Key, OperationId, PayloadId, Slot};
+use basalt_engine::veil::veiled_keys;
 
 use crate::model::{Model, Shape};
 use crate::support::{
@@ -52,7 +53,11 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(number: u64, seed: u64, mix: Mix, clock: Rc<dyn Fn() -> usize>) -> Self {
-        let keys = (0..5).map(|at| key(&format!("{number}/{at}/name"))).collect();
+        let mut keys: Vec<Key> = (0..5).map(|at| key(&format!("{number}/{at}/name"))).collect();
+        // In some runs the veil is exchanged all the time.
+        if number == 0 && seed % 3 == 1 {
+            [keys[4], _] = veiled_keys();
+        }
         let prng = Prng::new(seed << 8 | number);
         let start = Step { asked: 0, durable: Some(0), after: Model::default() };
         let (steps, model) = (vec![start], Model::default());

@@ -9,6 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 
 use basalt_engine::drive::Drive;
+use basalt_engine::format::FORMAT;
 use basalt_engine::request::{Digest, Reply, Request};
 use basalt_engine::sim::{Prng, Recording, SimDisk, Walk, check_seeds};
 use basalt_engine::units::{Key, PayloadId};
@@ -105,7 +106,7 @@ fn recorded_run(seed: u64, mix: Mix) -> (Recording, Vec<History>) {
             clients
         });
     }
-    assert_eq!(inspect(&disk, async |drive| drive.superblock().format), 2);
+    assert_eq!(inspect(&disk, async |drive| drive.superblock().format), FORMAT);
     (disk.take_recording(), clients.into_iter().map(History::of).collect())
 }
 

@@ -15,6 +15,7 @@ mod salvage;
 mod scrub;
 mod space;
 mod support;
+mod veil;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::drive::{Drive, Format};
+use basalt_engine::format::FORMAT;
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Certificate, ListRequest, Reply, Request, SetMap};
 use basalt_engine::seam::Clock;
@@ -254,7 +255,7 @@ fn a_drive_stays_in_format_1_until_its_map_has_a_generation_and_takes_less_room_
         assert!(matches!(drive.handle(Request::InstallMap { map }).await, Reply::Done));
     });
     let after = found();
-    assert!((before.0, after.0) == (1, 2) && after.1 * 2 < before.1, "{before:?}, {after:?}");
+    assert!((before.0, after.0) == (1, FORMAT) && after.1 * 2 < before.1, "{before:?}, {after:?}");
     audit(&disk);
     assert_eq!(opened(&disk, async |drive, _| list(drive).await.len()) as u128, KEYS - 1);
 }

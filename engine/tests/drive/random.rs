@@ -7,7 +7,7 @@ use std::rc::Rc;
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::{Prng, check_seeds};
-use basalt_engine::units::Incarnation;
+use basalt_engine::units::{Incarnation, Keyspace};
 use basalt_engine::usage::Usage;
 use futures_util::future::join_all;
 
@@ -31,7 +31,8 @@ async fn check_all(drive: &Rc<SimDrive>, clients: &[Client]) {
 async fn check_usage(drive: &Rc<SimDrive>, clients: &[Client]) {
     let keys = clients.iter().flat_map(|client| &client.model.keys);
     let decided = keys.filter_map(|(key, state)| Some((key, state.head()?.1)));
-    let live = decided.filter(|(_, record)| record.kind() == Kind::Data);
+    let objects = decided.filter(|(key, _)| key.space() == Keyspace::Objects);
+    let live = objects.filter(|(_, record)| record.kind() == Kind::Data);
     let mut expected = BTreeMap::<Incarnation, Usage>::new();
     for (key, record) in live {
         let one = Usage { objects: 1, versions: 1, markers: 0, bytes: record.size() };

@@ -20,6 +20,7 @@ use basalt_engine::units::{
     BLOCK_BYTES, Ballot, BlockCount, DeploymentId, DriveId, Epoch, Incarnation, Key, Keyspace,
     OperationId, PayloadId, SET_DRIVES_MAX, SetIndex, Slot, VersionId,
 };
+use basalt_engine::veil::Veils;
 use bytes::Bytes;
 
 pub(crate) type SimDrive = Drive<SimRuntime, SimStorage>;
@@ -62,9 +63,13 @@ pub(crate) fn formatted_disk(seed: u64) -> SimDisk {
 
 /// Makes a drive that holds nothing yet one of format 1.
 pub(crate) fn make_former(disk: &SimDisk) {
-    in_world(disk, 1, |storage, _| async move {
+    make_earlier(disk, FORMER_FORMAT);
+}
+
+pub(crate) fn make_earlier(disk: &SimDisk, format: u16) {
+    in_world(disk, 1, move |storage, _| async move {
         let found = superblock::open(&storage).await.expect("the disk is well").expect("a drive");
-        let former = Superblock { format: FORMER_FORMAT, ..found };
+        let former = Superblock { format, veils: Veils::default(), ..found };
         superblock::write(&storage, &former).await.expect("the disk is well");
     });
 }
@@ -157,6 +162,15 @@ pub(crate) fn layout(payload: PayloadId, bytes: u64) -> Layout {
 }
 
 pub(crate) fn record(kind: Kind, operation: OperationId, payloads: Vec<Layout>) -> Record {
+    record_with(kind, operation, payloads, Bytes::from_static(b"some metadata"))
+}
+
+pub(crate) fn record_with(
+    kind: Kind,
+    operation: OperationId,
+    payloads: Vec<Layout>,
+    metadata: Bytes,
+) -> Record {
     let form = if payloads.is_empty() { PayloadForm::None } else { PayloadForm::Inline };
     Record::encode(&Fields {
         operation,
@@ -171,7 +185,7 @@ pub(crate) fn record(kind: Kind, operation: OperationId, payloads: Vec<Layout>) 
         form,
         payloads,
         checksums: Bytes::new(),
-        metadata: Bytes::from_static(b"some metadata"),
+        metadata,
         annex: Default::default(),
     })
 }

@@ -2,8 +2,9 @@
 //! has: one that is derived from the root credentials, or the operator's own (`MINIO_KMS_SECRET_KEY`).
 //!
 //! Where a node starts with other credentials, and is told the former ones, a new key is made, every secret is sealed
-//! anew, and the old key is forgotten ([`Identities::renew_keys`]): the former credentials open nothing that is kept.
-//! Superseded records are not wiped from drives.
+//! anew, and the old key is forgotten ([`Identities::renew_keys`]): the former credentials open nothing that is kept. Nor
+//! anything that is left over on a drive: secrets that were superseded stay there, but the keys as they were wrapped before
+//! do not ([`basalt_engine::veil`]).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
 use basalt_engine::seam::Runtime;
+use basalt_engine::veil::KEYS_OF_SECRETS as KEYS;
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
@@ -22,9 +24,12 @@ use super::{AccessKey, Error, Identities, Kept, Result, Unchanged, User};
 use crate::wrapping::{KEY_BYTES, cipher, open, random, seal};
 use crate::{object, settings};
 
-const KEYS: &str = "identity/keys";
 /// Between two attempts at a start, while drives are missing or another node is at it.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+/// For drives to veil the first key, as they do a moment after the first start: so many looks, at this distance.
+const VEIL_LOOKS: (usize, Duration) = (30, Duration::from_millis(100));
+/// So many keys fit a record. There are more than two only where renewals were cut short.
+const KEYS_MAX: usize = 16;
 
 /// As the keys stand in the store: the newest first.
 #[derive(Default, Serialize, Deserialize)]
@@ -36,6 +41,9 @@ struct Wrapped {
 struct WrappedKey {
     id: u32,
     wrapped: String,
+    /// Drives had veils when it was made. They may keep any other as it was wrapped then: that is renewed once they have.
+    #[serde(default)]
+    is_veiled: bool,
 }
 
 /// The keys, opened. The newest seals, each opens what it has sealed.
@@ -106,12 +114,18 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             return Ok(keys);
         }
         let generation = self.known.generation();
+        let (mut looks, pause) = VEIL_LOOKS;
         let keys = loop {
             let before = self.store.value_to_change(KEYS).await?;
             if let Some(bytes) = &before.bytes {
                 break self.unwrap(bytes)?.0;
             }
-            let first = Wrapped { keys: vec![self.wrap(0, &random())] };
+            if !self.store.veils_values() && looks > 0 {
+                looks -= 1;
+                self.store.runtime().sleep(pause).await;
+                continue;
+            }
+            let first = Wrapped { keys: vec![self.make(0)] };
             match self.store.change_value(before, Some(encode(&first))).await {
                 Ok(()) | Err(object::Error::Conflict) => {}
                 Err(error) => return Err(error.into()),
@@ -122,53 +136,88 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         Ok(keys)
     }
 
-    /// Renews the keys once the drives answer. What an operator has to do is logged.
+    /// Renews the keys once the drives answer, and one without a veil at the end of an upgrade. What an operator has to do is logged.
     pub async fn renew_keys_at_start(self) {
+        let (mut is_due, mut is_start) = (true, true);
         loop {
-            match self.renew_keys().await {
-                Ok(()) => return,
-                Err(Error::Store(_)) => self.store.runtime().sleep(RENEWAL_INTERVAL).await,
+            let is_last = self.store.veils_values();
+            let renewal = async {
+                let kept = self.store.value(KEYS).await?.as_ref().map(decode).transpose()?;
+                is_due |= kept.is_some_and(|kept| self.has_outlived(&kept));
+                if is_due { self.renew(is_start).await } else { Ok(()) }
+            };
+            match renewal.await {
+                Ok(()) if is_last => return,
+                Ok(()) => is_due = false,
+                Err(Error::Store(_)) => {}
                 Err(error) => return tracing::error!("users cannot sign in: {error}"),
             }
+            is_start = false;
+            self.store.runtime().sleep(RENEWAL_INTERVAL).await;
         }
     }
 
-    /// Seals everything anew where the keys are wrapped with former credentials. The old key stays until a later start
-    /// finds nothing that it has sealed: somebody may have been slow to write.
+    /// Whether the newest key was made without a veil, and the next would not be.
+    fn has_outlived(&self, kept: &Wrapped) -> bool {
+        self.store.veils_values() && kept.keys.first().is_some_and(|newest| !newest.is_veiled)
+    }
+
+    /// Seals everything anew where the keys are wrapped with former credentials, or had no veil. The old key stays until a
+    /// later start finds nothing that it has sealed: somebody may have been slow to write.
     pub async fn renew_keys(&self) -> Result<()> {
+        self.renew(true).await
+    }
+
+    /// Unless it `is_start`, the newest key may be seconds old, made by a node that was faster.
+    async fn renew(&self, is_start: bool) -> Result<()> {
         let before = self.store.value_to_change(KEYS).await?;
         let Some(bytes) = &before.bytes else { return Ok(()) };
-        let (keys, is_former) = self.unwrap(bytes)?;
-        if !is_former && keys.0.len() == 1 {
+        let ((keys, is_former), kept) = (self.unwrap(bytes)?, decode(bytes)?);
+        let is_due = is_former || self.has_outlived(&kept);
+        if !is_due && keys.0.len() == 1 {
             return Ok(());
         }
-        if is_former {
-            let wrapped: Wrapped = decode(bytes)?;
-            let mut renewed = vec![self.wrap(keys.newest().wrapping_add(1), &random())];
-            for WrappedKey { id, wrapped } in &wrapped.keys {
-                let (key, _) = self.unwrap_key(*id, wrapped).expect("it was unwrapped just now");
-                renewed.push(self.wrap(*id, &key));
+        if is_due {
+            // With no room for one more they are only wrapped anew: none may go before all is sealed with the newest.
+            let has_room = kept.keys.len() < KEYS_MAX;
+            let new = has_room.then(|| self.make(keys.newest().wrapping_add(1)));
+            let mut renewed = Vec::from_iter(new);
+            for old in kept.keys {
+                let (key, _) =
+                    self.unwrap_key(old.id, &old.wrapped).expect("it was unwrapped just now");
+                renewed.push(WrappedKey { wrapped: self.wrap(old.id, &key), ..old });
             }
             self.store.change_value(before, Some(encode(&Wrapped { keys: renewed }))).await?;
         }
         // Whoever seals from now on does it with the new key. Whoever wrote that may not have come to say so.
         self.publish().await?;
+        let newest = self.keys().await?.newest();
         let sealed = self.seal_anew::<User>().await? + self.seal_anew::<AccessKey>().await?;
         let sealed = sealed + self.seal_anew::<super::RemoteTarget>().await?;
         let sealed = sealed + self.seal_anew::<super::Tier>().await?;
         let sealed = sealed + self.seal_anew::<super::Site>().await?;
         let sealed = sealed + self.seal_anew::<super::SealedEntry>().await?;
         let sealed = sealed + self.seal_settings_anew().await?;
-        if is_former || sealed > 0 {
-            tracing::info!(
-                sealed,
-                "secrets of users are sealed anew, with a key that only the present credentials open"
-            );
+        if !is_due && sealed == 0 {
+            return self.forget_keys(newest, if is_start { 1 } else { 2 }).await;
+        }
+        self.forget_keys(newest, 2).await?;
+        tracing::info!(
+            sealed,
+            "secrets of users are sealed anew, with a key that only the present credentials open"
+        );
+        Ok(())
+    }
+
+    /// All but the newest that are `left`, where all secrets were found sealed with key `newest`.
+    async fn forget_keys(&self, newest: u32, left: usize) -> Result<()> {
+        let before = self.store.value_to_change(KEYS).await?;
+        let mut wrapped = decode(before.bytes.as_ref().expect("nobody removes it"))?;
+        // Another node may have begun a renewal meanwhile.
+        if wrapped.keys.len() <= left || wrapped.keys[0].id != newest {
             return Ok(());
         }
-        let before = self.store.value_to_change(KEYS).await?;
-        let mut wrapped: Wrapped = decode(before.bytes.as_ref().expect("nobody removes it"))?;
-        wrapped.keys.truncate(1);
+        wrapped.keys.truncate(left);
         self.store.change_value(before, Some(encode(&wrapped))).await?;
         self.publish().await
     }
@@ -208,7 +257,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
     fn unwrap(&self, bytes: &Bytes) -> Result<(Keys, bool)> {
         let wrapped: Wrapped = decode(bytes)?;
         let (mut keys, mut is_former) = (Vec::new(), false);
-        for WrappedKey { id, wrapped } in &wrapped.keys {
+        for WrappedKey { id, wrapped, .. } in &wrapped.keys {
             let Some((key, is_by_former)) = self.unwrap_key(*id, wrapped) else {
                 return Err(Error::Sealed);
             };
@@ -226,8 +275,12 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         }
     }
 
-    fn wrap(&self, id: u32, key: &[u8; KEY_BYTES]) -> WrappedKey {
-        WrappedKey { id, wrapped: self.wrapping.wrap(&format!("{KEYS} {id}"), key) }
+    fn make(&self, id: u32) -> WrappedKey {
+        WrappedKey { id, wrapped: self.wrap(id, &random()), is_veiled: self.store.veils_values() }
+    }
+
+    fn wrap(&self, id: u32, key: &[u8; KEY_BYTES]) -> String {
+        self.wrapping.wrap(&format!("{KEYS} {id}"), key)
     }
 
     fn unwrap_key(&self, id: u32, wrapped: &str) -> Option<([u8; KEY_BYTES], bool)> {

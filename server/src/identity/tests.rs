@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Random, Spawn};
 use basalt_engine::sim::SimRuntime;
-use basalt_engine::units::DriveIndex;
+use basalt_engine::units::{DriveIndex, SetIndex};
 
 use super::*;
 use crate::environment::Environment;
@@ -243,6 +243,51 @@ fn new_root_credentials_keep_the_users_and_leave_nothing_to_the_old_ones() {
         told.store.change_value(before, Some(sealed)).await.expect("written");
         assert!(told.read::<User>("alice").await.is_err(), "the old key is forgotten");
     });
+}
+
+async fn kept_keys(core: &Core) -> Vec<serde_json::Value> {
+    let kept = core.store.value("identity/keys").await.expect("read").expect("there");
+    let kept: serde_json::Value = serde_json::from_slice(&kept).expect("JSON");
+    kept["keys"].as_array().expect("a list").clone()
+}
+
+#[test]
+fn every_start_may_bring_new_root_credentials() {
+    let world = TestStore::new(7, NOW_MS).upgraded();
+    let start = |number| with(&world, WrappingKeys::new([number; 32], vec![[number - 1; 32]]));
+    let starts: Vec<Core> = (1..=50).map(start).collect();
+    world.simulation.block_on(&world.runtime, async move {
+        set(&starts[0], "alice", Some(user("alice-secret"))).await;
+        for (start, number) in starts.iter().zip(0..).skip(1) {
+            start.renew_keys().await.expect("it knows both");
+            let ids = kept_keys(start).await.into_iter().map(|key| key["id"].clone());
+            assert_eq!(ids.collect::<Vec<_>>(), [number, number - 1]);
+            let alice = start.read::<User>("alice").await.expect("opens").expect("there");
+            assert_eq!(alice.secret.reveal(), "alice-secret");
+        }
+    });
+}
+
+#[test]
+fn a_key_that_drives_could_not_veil_is_renewed_at_the_end_of_the_upgrade() {
+    for (upgraded_after_ms, newest) in [(1_000, 0), (60_000, 1)] {
+        let world = TestStore::new(7, NOW_MS);
+        let (other, core, runtime) = (core(&world), core(&world), world.runtime.clone());
+        world.simulation.block_on(&world.runtime, async move {
+            let upgrade = async {
+                runtime.sleep(Duration::from_millis(upgraded_after_ms)).await;
+                core.store.begin_generations(SetIndex(0)).await.expect("all drives answer");
+            };
+            let adding = set(&core, "alice", Some(user("alice-secret")));
+            let [one, other] = [core.clone(), other].map(Core::renew_keys_at_start);
+            futures_util::join!(one, other, adding, upgrade);
+            let keys = kept_keys(&core).await;
+            assert!(keys[0]["id"] == newest && keys[0]["is_veiled"] == true, "{keys:?}");
+            assert_eq!(keys.len(), newest + 1, "the old one stays for who is slow to write");
+            let alice = core.read::<User>("alice").await.expect("opens").expect("there");
+            assert_eq!(alice.secret.reveal(), "alice-secret");
+        });
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The file beside a drive by which the first release is told that the drive is not for it any more.
 //!
-//! That release takes a superblock of format 2 for an overwritten one, and advises to empty the directory. A file that
+//! That release takes a superblock of a later format for an overwritten one, and advises to empty the directory. A file that
 //! it does not know makes it refuse the directory before it opens anything, and it prints the name of that file: so the
 //! name is the message. Later releases go by the superblock alone, and nothing depends on the file.
 

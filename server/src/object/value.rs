@@ -6,6 +6,7 @@
 use basalt_engine::record::Record;
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace};
+use basalt_engine::veil::is_veiled;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
@@ -91,10 +92,16 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 Write::staged(key, self.system_record(bytes), condition, &read, None)
             }
             Some(bytes) => {
+                assert!(!is_veiled(&key), "drives would keep the payload of {key:?}");
                 return self.write_long_value(key, bytes, condition, &read).await.map_err(conflict);
             }
         };
         self.write_key(SYSTEM_SET, write).await.map_err(conflict)
+    }
+
+    /// Whether no drive of format 1, which has no veil, takes a value from now on. Known anew with each read.
+    pub fn veils_values(&self) -> bool {
+        self.generation(SYSTEM_SET) > 0
     }
 
     async fn of_value(

@@ -89,6 +89,9 @@ impl Random for TestRuntime {
     fn random_u64(&self) -> u64 {
         7
     }
+    fn random_secret(&self) -> [u8; 32] {
+        [7; 32]
+    }
 }
 
 impl Spawn for TestRuntime {

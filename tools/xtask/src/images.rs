@@ -28,6 +28,8 @@ use crate::verdict::Verdict;
 const SPACE: &str = "size=1200m";
 const FIRST_POOL: [&str; 4] = ["d1", "d2", "d3", "d4"];
 const SECOND_POOL: [&str; 4] = ["e1", "e2", "e3", "e4"];
+/// The server's tests have the same.
+const MASTER_KEY: &str = "images:BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=";
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
@@ -63,6 +65,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
 fn make(program: &Path, place: &Path, into: &Path) -> Result<()> {
     let mut launch = Launch::new(program, place, Layout::FOUR)?;
     launch.environment.push(("BASALT_ALLOW_BUFFERED", "on".to_owned()));
+    launch.environment.push(("MINIO_KMS_SECRET_KEY", MASTER_KEY.to_owned()));
     // Answers name the owner: he is the one of the server's tests.
     launch.credentials =
         Credentials { access: "operator".to_owned(), secret: "a good secret".to_owned() };

@@ -161,7 +161,7 @@ impl Story<'_> {
             fleet.await_whole(LIMIT)?;
             self.await_round()?;
         }
-        self.await_that("all drives have format 2", || all_have_format(fleet, 2))?;
+        self.await_that("all drives have format 3", || all_have_format(fleet, 3))?;
         self.await_round()?;
         fleet.ensure_alive()
     }

@@ -1,13 +1,15 @@
 //! The deployment's key of objects, with which the envelopes of all that the server encrypts are closed. It is a value in the
 //! store, wrapped with the master key: when that changes, one value is wrapped anew, and no object.
 //!
-//! Invariant: it is made once, by the first write that needs it, and never replaced or removed.
+//! Invariant: it is made once, by the first write that needs it, and never replaced or removed. By then drives veil it
+//! ([`basalt_engine::veil`]): they keep nothing that a former master key opens.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Runtime;
+use basalt_engine::veil::KEY_OF_OBJECTS as NAME;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
@@ -16,7 +18,6 @@ use crate::object::error::{Error, Result};
 use crate::object::store::Store;
 use crate::wrapping::{KEY_BYTES, WrappingKeys, random};
 
-const NAME: &str = "encryption/key";
 /// Between two attempts at a start, while drives are missing or another node is at it.
 const WRAP_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -76,6 +77,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             if let Some(wrapped) = &before.bytes {
                 return Ok(known.open(wrapped)?.0);
             }
+            self.require_all_upgraded("encryption")?;
             match self.change_value(before, Some(known.wrap(&random())?)).await {
                 Ok(()) | Err(Error::Conflict) => {}
                 Err(error) => return Err(error),

@@ -42,6 +42,8 @@ impl Story {
     pub(super) fn go_on(&mut self) -> Result<()> {
         self.parts()?;
         self.put("objects", "after-a-replacement", &[], 100_000)?;
+        // Its key is wrapped with one that stands under the drives' veils.
+        self.put("objects", "encrypted", &[("x-amz-server-side-encryption", "AES256")], 3_000)?;
         // What drives are rid of again.
         for number in 0..8 {
             let key = format!("passing/{number}");

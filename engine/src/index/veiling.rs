@@ -1,0 +1,101 @@
+//! The state of a key on its way to a row or an entry, and back: under the drive's [`crate::veil`], where it is one of
+//! those keys.
+
+use bytes::BytesMut;
+
+use super::Index;
+use super::rows::{key_of, table_of};
+use crate::acceptor::KeyState;
+use crate::format::{Entry, MalformedEntry};
+use crate::tree::Row;
+use crate::units::Key;
+use crate::veil::{Veils, veiled_keys};
+
+/// What the value of a row begins with that is veiled. No flags of a slot are that.
+const VEILED: u8 = 0x80;
+
+#[derive(Default)]
+pub struct Veiling {
+    /// Those that are durable.
+    veils: Veils,
+    /// Records have come or gone under the present one.
+    is_worn: bool,
+}
+
+impl Veiling {
+    pub fn is_worn(&self) -> bool {
+        self.is_worn
+    }
+
+    /// Whether an exchange has to begin, or to end.
+    pub fn wants_checkpoint(&self) -> bool {
+        self.is_worn || self.veils.former.is_some()
+    }
+
+    /// The superblock has `veils` now.
+    pub fn switch_to(&mut self, veils: Veils) {
+        self.is_worn &= veils.present == self.veils.present;
+        self.veils = veils;
+    }
+
+    /// A record that comes counts as well: one before it may have been written, and lost with a cut.
+    pub(super) fn note_other_records(&mut self, key: &Key) {
+        self.is_worn |= self.veils.of(key).is_some();
+    }
+
+    /// Appends the value of the row of `key`.
+    pub(super) fn encode(&self, key: &Key, state: &KeyState, out: &mut Vec<u8>) {
+        let Some(veil) = self.veils.of(key) else { return state.encode_compact(key.bucket(), out) };
+        let mut plain = Vec::new();
+        state.encode_compact(key.bucket(), &mut plain);
+        out.push(VEILED);
+        veil.cover(key, &plain, out);
+    }
+
+    pub(super) fn decode(&self, key: &Key, value: &[u8]) -> Result<KeyState, MalformedEntry> {
+        match value {
+            [VEILED, covered @ ..] => {
+                KeyState::decode_compact(key.bucket(), &self.veils.lift(key, covered)?)
+            }
+            plain => KeyState::decode_compact(key.bucket(), plain),
+        }
+    }
+
+    /// The state that an [`Entry::KeyVeiled`] has.
+    pub(super) fn lift(&self, key: &Key, covered: &[u8]) -> Option<KeyState> {
+        KeyState::decode(&self.veils.lift(key, covered).ok()?).ok()
+    }
+}
+
+impl Index {
+    /// The key of a row with its state, unless it is gone.
+    pub fn state_in(&self, row: Row<'_>) -> Result<Option<(Key, KeyState)>, MalformedEntry> {
+        let Some(value) = row.value else { return Ok(None) };
+        let key = key_of(row)?;
+        Ok(Some(self.veiling.decode(&key, value)?).map(|state| (key, state)))
+    }
+
+    /// The entry that says what is known of `key`.
+    pub fn key_entry(&self, key: &Key) -> Entry {
+        let state = self.key(key).expect("the key is in the index");
+        let mut encoded = BytesMut::with_capacity(state.encoded_bytes());
+        state.encode(&mut encoded);
+        let Some(veil) = self.veiling.veils.of(key) else {
+            return Entry::KeySet { key: key.clone(), state: encoded.freeze() };
+        };
+        let mut covered = Vec::new();
+        veil.cover(key, &encoded, &mut covered);
+        Entry::KeyVeiled { key: key.clone(), covered: covered.into() }
+    }
+
+    /// Sets the rows of all veiled keys, which are at hand, under the present veil.
+    pub fn veil_anew(&mut self) {
+        for key in veiled_keys() {
+            let state = &self.keys.recalled(&key).state;
+            let Some(table) = table_of(state) else { continue };
+            self.value.clear();
+            self.veiling.encode(&key, state, &mut self.value);
+            self.tree.set(&table.subject(key.as_bytes()), true, Some(&self.value));
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! After a change of the root credentials, or of the master key, no byte of any drive is left that the former ones open.
+//!
+//! They open the deployment's keys as these were wrapped, and nothing else. So the test looks for those as a thief would: in
+//! the clear, and under the veils that a drive has. One drive is away during the change.
+
+#[expect(dead_code, reason = "no header is looked at here")]
+mod client;
+#[expect(dead_code, reason = "nothing is refused here")]
+mod process;
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::Duration;
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use basalt_engine::superblock::MAGIC;
+use basalt_engine::units::{BLOCK_BYTES, Key};
+use basalt_engine::veil::{Veil, veiled_keys};
+use basalt_server::admin::sealed::seal;
+use basalt_server::wrapping::WrappingKeys;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use client::{Client, SECRET, USER};
+use process::{Running, Variables, free_ports};
+use rustix::fs::{SeekFrom, seek};
+
+const DRIVES: [&str; 4] = ["d1", "d2", "d3", "d4"];
+/// What the first key of secrets, and the key of objects, are bound to.
+const KEYS: [&str; 2] = ["identity/keys 0", "encryption/key"];
+const FORMER_KEY: &str = "one:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
+const KEY: &str = "one:AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=";
+/// Between two looks, and how many there are: for far longer than it takes.
+const LOOKS: (Duration, usize) = (Duration::from_millis(100), 1800);
+
+fn serve(place: &Path, client: &Client, variables: &Variables) -> Running {
+    let log = File::create(place.join("log")).expect("a log");
+    let variables = [&[("BASALT_ROOT_USER", USER)], variables].concat();
+    let mut running =
+        Running::begin(place, &["--address", &client.address, "d{1...4}"], &variables, log);
+    running.await_serving();
+    running
+}
+
+fn await_that(what: &str, is_so: impl Fn() -> bool) {
+    let mut looks = (0..LOOKS.1).map(|_| std::thread::sleep(LOOKS.0));
+    assert!(looks.any(|()| is_so()), "never: {what}");
+}
+
+fn await_line(place: &Path, line: &str) {
+    await_that(line, || fs::read_to_string(place.join("log")).expect("a log").contains(line));
+}
+
+/// All that was ever written to a drive, in use or not.
+fn bytes_of(drive: &Path) -> Vec<u8> {
+    let file = File::open(drive.join("basalt.data")).expect("a drive");
+    let (mut all, mut end) = (Vec::new(), 0);
+    while let Ok(start) = seek(&file, SeekFrom::Data(end)) {
+        end = seek(&file, SeekFrom::Hole(start)).expect("every file ends with one");
+        let mut bytes = vec![0; (end - start) as usize];
+        file.read_exact_at(&mut bytes, start).expect("it is there");
+        bytes
+            .chunks(BLOCK_BYTES)
+            .filter(|block| *block != [0; BLOCK_BYTES])
+            .for_each(|block| all.extend(block));
+    }
+    all
+}
+
+/// The states of `key` that the veils of the drive's superblocks lift, from entries and rows.
+fn lifted(bytes: &[u8], key: &Key) -> Vec<Vec<u8>> {
+    let superblocks = bytes.chunks(BLOCK_BYTES).filter(|block| block.starts_with(MAGIC));
+    let veils =
+        superblocks.flat_map(|block| [464, 496].map(|at| block[at..].first_chunk().copied()));
+    let veils: BTreeSet<[u8; 32]> = veils.flatten().collect();
+    let name = key.name();
+    let names = bytes.windows(name.len()).enumerate().filter(|(_, some)| *some == name);
+    let places = names.map(|(at, _)| at + name.len()).flat_map(|at| {
+        let entry = at - key.as_bytes().len() - 10;
+        let entry_bytes = u32::from_le_bytes(*bytes[entry..].first_chunk().expect("a length"));
+        // A row has flags and a length of two bytes; the first byte of its value may be that of the row before.
+        let row_end =
+            at + 3 + (usize::from(bytes[at + 1] & 0x7f) | usize::from(bytes[at + 2]) << 7);
+        [at..entry + entry_bytes as usize, at + 3..row_end, at + 4..row_end]
+    });
+    let covered = places.filter_map(|place| bytes.get(place));
+    covered
+        .flat_map(|covered| veils.iter().filter_map(|veil| Veil(*veil).lift(key, covered)))
+        .collect()
+}
+
+/// What the keys are for that `wrapping` opens on the drive.
+fn opened_by(wrapping: &[u8; 32], drive: &Path) -> BTreeSet<&'static str> {
+    let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, wrapping).expect("a key"));
+    let mut texts = vec![bytes_of(drive)];
+    for key in veiled_keys() {
+        texts.extend(lifted(&texts[0], &key));
+    }
+    let is_other = |byte: &u8| !byte.is_ascii_alphanumeric() && !b"+/".contains(byte);
+    let words = texts.iter().flat_map(|text| text.split(is_other));
+    let wrapped =
+        words.flat_map(|word| word.windows(80)).filter_map(|word| BASE64.decode(word).ok());
+    let opens = |wrapped: &[u8], what: &str| {
+        let nonce = Nonce::try_assume_unique_for_key(&wrapped[..12]).expect("12 bytes");
+        cipher.open_in_place(nonce, Aad::from(what), &mut wrapped[12..].to_vec()).is_ok()
+    };
+    wrapped.filter_map(|wrapped| KEYS.into_iter().find(|what| opens(&wrapped, what))).collect()
+}
+
+/// Stores a user, and an object where there is a master key; starts anew by `change` while a drive is away; and `after`
+/// it is back.
+fn check(former: &[u8; 32], before: &Variables, change: &Variables, after: &Variables) {
+    let place = tempfile::tempdir().expect("a folder");
+    let (place, [port]) = (place.path(), free_ports());
+    let client = Client { address: format!("127.0.0.1:{port}") };
+    let encrypts = before.iter().any(|(name, _)| *name == "MINIO_KMS_SECRET_KEY");
+    let running = serve(place, &client, before);
+    let user = seal(SECRET, br#"{"secretKey":"the secret of alice","status":"enabled"}"#);
+    client.put("/minio/admin/v3/add-user?accessKey=alice", &user);
+    if encrypts {
+        client.put("/bucket", &[]);
+        let encrypted = [("x-amz-server-side-encryption", "AES256")];
+        assert_eq!(client.ask("PUT", "/bucket/object", &encrypted, b"content").status, 200);
+    }
+    running.stop();
+    for drive in DRIVES {
+        let opened = opened_by(former, &place.join(drive));
+        assert_eq!(opened.len(), 1 + usize::from(encrypts), "{drive} gives {opened:?}");
+    }
+
+    fs::rename(place.join("d4"), place.join("away")).expect("a drive");
+    // Nothing can be formatted in its place.
+    File::create(place.join("d4")).expect("a file");
+    let running = serve(place, &client, change);
+    await_line(place, "secrets of users are sealed anew");
+    if encrypts {
+        await_line(place, "the key of encrypted objects is wrapped anew");
+    }
+    running.stop();
+    fs::remove_file(place.join("d4")).expect("a file");
+    fs::rename(place.join("away"), place.join("d4")).expect("a drive");
+
+    let running = serve(place, &client, after);
+    let is_clean = |drive: &&str| opened_by(former, &place.join(drive)).is_empty();
+    await_that("no drive has what the former key opens", || DRIVES.iter().all(is_clean));
+    running.stop();
+    assert!(DRIVES.iter().all(is_clean), "at rest as well");
+    if encrypts {
+        let running = serve(place, &client, after);
+        assert_eq!(client.get("/bucket/object"), b"content");
+        running.stop();
+    }
+}
+
+#[test]
+fn former_root_credentials_open_nothing_on_any_drive() {
+    let new = ("BASALT_ROOT_PASSWORD", "another good secret");
+    let change = [new, ("BASALT_ROOT_USER_OLD", USER), ("BASALT_ROOT_PASSWORD_OLD", SECRET)];
+    check(
+        &WrappingKeys::derive(USER, SECRET),
+        &[("BASALT_ROOT_PASSWORD", SECRET)],
+        &change,
+        &[new],
+    );
+}
+
+#[test]
+fn a_former_master_key_opens_nothing_on_any_drive() {
+    let (root, new) = (("BASALT_ROOT_PASSWORD", SECRET), ("MINIO_KMS_SECRET_KEY", KEY));
+    let change = [root, new, ("BASALT_KMS_SECRET_KEY_OLD", FORMER_KEY)];
+    check(&[1; 32], &[root, ("MINIO_KMS_SECRET_KEY", FORMER_KEY)], &change, &[root, new]);
+}
