@@ -189,6 +189,41 @@ fn no_power_cut_leaves_a_secret_readable_that_has_gone() {
     });
 }
 
+#[test]
+fn a_change_may_come_at_any_moment_of_an_exchange() {
+    const STEP: Duration = Duration::from_micros(50);
+    for settles in [false, true] {
+        let moments = (0..).take_while(|&moment| {
+            let (disk, seed) = (formatted_disk(moment.into()), moment.into());
+            let was_in_time = with_drive(&disk, seed, move |drive, runtime| async move {
+                store(&drive, &veiled(), 1).await;
+                idle(&runtime).await;
+                accept(&drive, &veiled(), 2).await;
+                runtime.sleep(STEP * (moment / 4)).await;
+                let was_in_time = drive.is_writing_index();
+                // The journal is busy with another batch, and the change waits for its own.
+                let other = put_ok(&drive, "other", 9);
+                let change = async {
+                    runtime.sleep(STEP).await;
+                    if settles {
+                        settle(&drive, &veiled(), 2).await
+                    } else {
+                        accept(&drive, &veiled(), 3).await
+                    }
+                };
+                futures_util::join!(other, change);
+                idle(&runtime).await;
+                was_in_time
+            });
+            assert!(!settles || readable(&disk) == [2].into(), "moment {moment}");
+            let held = with_drive(&disk, seed, |drive, _| async move { held(&drive).await });
+            assert_eq!(held.last(), Some(if settles { &2 } else { &3 }), "moment {moment}");
+            was_in_time
+        });
+        assert!(moments.count() > 50, "an exchange takes its time");
+    }
+}
+
 /// Disks that hold secret 2 and owe both checkpoints of an exchange, or only the second.
 fn owing_an_exchange() -> [SimDisk; 2] {
     let disk = formatted_disk(4);
