@@ -32,16 +32,18 @@ mod unset;
 mod usage;
 pub mod walk;
 
+use std::rc::Rc;
+
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::DeploymentId;
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::{LocalBoxFuture, join};
 use serde_json::json;
 
-use crate::node::Ending;
 use crate::node::ending::{Outcomes, end_all};
 use crate::node::frost::Frost;
 use crate::node::overview::Overview;
+use crate::node::{Cycles, Ending};
 use crate::object::{self, Store};
 use crate::policy::Action;
 
@@ -78,8 +80,9 @@ pub enum Question {
     Rebalance,
     /// What drives have of the versions in a bucket.
     Walk(walk::Asked),
-    /// What the background is at; `is_last` of several answers that clients read.
+    /// What the background is at on these `hosts`, or else on all; `is_last` of several answers that clients read.
     Scanning {
+        hosts: Vec<String>,
         is_last: bool,
     },
     /// What each set knows of the bucket of this name.
@@ -204,6 +207,9 @@ impl<'a> Asked<'a> {
     }
 }
 
+/// Asks the survey of this node.
+type AskCycles = Rc<dyn Fn() -> LocalBoxFuture<'static, Cycles>>;
+
 /// Answers on one core.
 #[derive(Clone)]
 pub(crate) struct Admin<M: Mailbox, R: Runtime> {
@@ -213,6 +219,7 @@ pub(crate) struct Admin<M: Mailbox, R: Runtime> {
     region: Option<String>,
     ending: Ending,
     frost: Frost,
+    cycles: AskCycles,
     census: Census,
 }
 
@@ -224,8 +231,18 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
         region: Option<String>,
         ending: Ending,
         frost: Frost,
+        cycles: AskCycles,
     ) -> Self {
-        Self { store, overview, deployment, region, ending, frost, census: Census::default() }
+        Self {
+            store,
+            overview,
+            deployment,
+            region,
+            ending,
+            frost,
+            cycles,
+            census: Census::default(),
+        }
     }
 
     pub(crate) async fn answer(self, question: Question) -> object::Result<String> {
@@ -266,9 +283,11 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
                 let walks = walk::Walks { store: &self.store, places };
                 Ok(walks.answer(asked).await?.to_string())
             }
-            Question::Scanning { is_last } => {
+            Question::Scanning { hosts, is_last } => {
+                let cycles = (self.cycles)().await;
                 let now = self.store.runtime().wall();
-                let message = |sets: &_| scanning::message(places, sets, now, is_last);
+                let message =
+                    |sets: &_| scanning::message(places, (sets, &cycles), &hosts, now, is_last);
                 Ok(self.overview.look(message).to_string())
             }
             Question::ScanningOf(bucket) => {

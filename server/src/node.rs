@@ -82,6 +82,7 @@ use formation::Plan;
 use frost::Frost;
 use gather::{Gathering, Known, Question, Word};
 use hosts::{Adjusted, host, keep_up, open_hosts, own_hosts, serve};
+pub(crate) use metrics::Cycles;
 use metrics::{Gauges, Pages};
 use nodes::Nodes;
 use overview::{Look, Overview};
@@ -338,7 +339,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let stopped = stopping.begun();
     let listeners = [shared.clients.clone(), shared.peers.clone()];
     let pages = Pages::new(places.clone(), gathering.clone(), listeners, &shared.config);
-    let gauges = Gauges::new(store.clone(), places.clone(), hosts.clone());
+    let gauges = Gauges::new(store.clone(), places.clone(), hosts.clone(), adjusted.clone());
     let overview = Overview::new(&runtime, places, nodes, inlets.looks);
     if core == CoreId(0) {
         runtime.spawn(memory::watch(runtime.clone(), shared.config.memory_bytes));

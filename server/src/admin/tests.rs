@@ -157,7 +157,8 @@ fn usage_is_told_by_bucket_and_in_all() {
 #[test]
 fn drives_that_are_verified_are_told_of() {
     let places = places(2);
-    let message = super::scanning::message(&places, &sets(), WallMs(1_369_353_600_001), true);
+    let now = WallMs(1_369_353_600_001);
+    let message = scanning::message(&places, (&sets(), &Cycles::default()), &[], now, true);
     let scanner = &message["aggregated"]["scanner"];
     assert_eq!(scanner["collected"], "2013-05-24T00:00:00.001Z");
     assert_eq!(scanner["active"][0], "http://n0:9000/s0/d0: 20 % verified");
@@ -165,6 +166,28 @@ fn drives_that_are_verified_are_told_of() {
         (&message["hosts"], &message["final"]),
         (&json!(["n0:9000", "n1:9000"]), &json!(true))
     );
+}
+
+#[test]
+fn cycles_and_drives_are_those_of_the_nodes_that_are_named() {
+    let (ends, began) = (vec![WallMs(1000), WallMs(2000)], Some(WallMs(3000)));
+    let cycles = Cycles { count: 20, ends, began, is_under_way: true };
+    let sets = [set(0, 4, &[0, 1, 2], &[])];
+    let told = |cycles: &Cycles, host: &str| {
+        scanning::message(&places(2), (&sets, cycles), &[host.to_owned()], WallMs(4000), true)
+    };
+    let here = &told(&cycles, "n0:9000")["aggregated"]["scanner"];
+    assert_eq!(here["current_cycle"], 21);
+    assert_eq!(here["current_started"], crate::s3::precise(3000));
+    assert_eq!(here["cycle_complete_times"], json!([1000, 2000].map(crate::s3::precise)));
+    let between = told(&Cycles { is_under_way: false, ..cycles.clone() }, "n0:9000");
+    assert_eq!(between["aggregated"]["scanner"]["current_cycle"], 0);
+    let other = told(&cycles, "n1:9000");
+    assert_eq!(other["hosts"], json!(["n1:9000"]));
+    let there = &other["aggregated"]["scanner"];
+    assert_eq!(there["active"], json!(["http://n1:9000/s0/d1: 20 % verified"]));
+    assert_eq!(there["cycle_complete_times"], Value::Null);
+    assert_eq!(told(&cycles, "n2:9000"), json!({"hosts": null, "aggregated": {}, "final": true}));
 }
 
 #[test]

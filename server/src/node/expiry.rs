@@ -18,7 +18,8 @@ use crate::settings::adjustable::rest_for;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExpiryPace {
     /// Between two looks at which buckets have rules. With each, those that have no pass under way begin one.
-    interval: Duration,
+    /// The survey pauses as long.
+    pub(super) interval: Duration,
     /// The rest after a page is so many times as long as it took to list and judge.
     rest_factor: u32,
 }

@@ -27,6 +27,7 @@ use super::progress::Work;
 use crate::object::Bucket;
 use crate::s3::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Health, MetricsPage, Rejection};
 pub(super) use background::{Background, Gauges};
+pub(crate) use survey::Cycles;
 
 /// Name, help, and how it is read.
 type Figure<T, V = u64> = (&'static str, &'static str, fn(&T) -> V);
@@ -107,6 +108,12 @@ impl Pages {
             MetricsPage::Resource => teller.readings(&process::machine(), &mut text),
         }
         text.out
+    }
+
+    /// Those of this node's survey, which begins a pass if one is due.
+    pub(super) async fn cycles(self) -> Cycles {
+        let surveyed = self.gathering.background(true).await.and_then(|all| all.surveyed);
+        surveyed.unwrap_or_default().cycles
     }
 
     /// What only this node knows.

@@ -79,6 +79,7 @@ pub(super) fn serve_s3(
     pages: Pages,
 ) -> CoreServer {
     let config = &shared.config;
+    let surveying = pages.clone();
     let admin = Admin::new(
         store.clone(),
         overview.clone(),
@@ -86,6 +87,7 @@ pub(super) fn serve_s3(
         config.settings.region.clone(),
         shared.ending.clone(),
         frost,
+        Rc::new(move || surveying.clone().cycles().boxed_local()),
     );
     let admin = move |question| admin.clone().answer(question).boxed_local();
     let (are_public, seen, counting) = (config.public_metrics, overview.clone(), store.clone());

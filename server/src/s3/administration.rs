@@ -102,7 +102,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 Ok(self.show(view, signed, sight.action()).await)
             }
             Asked::OfScanning => {
-                asking.check(Question::Scanning { is_last: true }.actions())?;
+                asking.check(Question::Scanning { hosts: Vec::new(), is_last: true }.actions())?;
                 Ok(self.tell_of_scanning(signed))
             }
             Asked::OfPool => {

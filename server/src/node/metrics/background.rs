@@ -17,7 +17,7 @@ use basalt_net::link;
 use super::survey::{Survey, Surveyed};
 use super::{Figure, Teller, Text};
 use crate::node::host::Measured;
-use crate::node::hosts::Hosts;
+use crate::node::hosts::{Adjusted, Hosts};
 use crate::node::places::Places;
 use crate::object::{ExpiryCounts, Store};
 
@@ -78,10 +78,12 @@ impl Gauges {
         store: Store<CoreMailbox, GlommioRuntime>,
         places: Rc<Places>,
         hosts: Hosts,
+        adjusted: Adjusted,
     ) -> Self {
         let inodes = hosts.keys().map(|seat| (*seat, Rc::default())).collect();
         let is_first = store.runtime().core() == CoreId(0);
-        let survey = is_first.then(|| Survey::new(store.clone(), places.nodes.len() as u32));
+        let pause = move || adjusted.borrow().expiry.interval;
+        let survey = is_first.then(|| Survey::new(store.clone(), places.nodes.len() as u32, pause));
         Self { began: store.runtime().now(), store, places, hosts, inodes, survey }
     }
 

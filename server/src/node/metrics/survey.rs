@@ -1,8 +1,8 @@
 //! The survey: a walk through the versions of all buckets, for what drives do not count, namely how sizes and numbers of
-//! versions are distributed. Its counters have the names of MinIO's scanner.
+//! versions are distributed. Its counters have the names of MinIO's scanner, and its passes are that one's cycles.
 //!
-//! It only lists. A pass begins when metrics are read, so a store that nobody watches is not walked; and it rests so much
-//! that all nodes together list for a fiftieth of the time.
+//! It only lists. A pass begins when metrics or cycles are asked for, so a store that nobody watches is not walked; and it
+//! rests so much that all nodes together list for a fiftieth of the time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,13 +11,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Moment, Runtime, WallMs};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
 use super::Text;
 use crate::object::version::VersionName;
 use crate::object::{Error, ListVersions, ListedVersion, Result, Store};
+use crate::settings::adjustable::rest_for;
 
 const PAGE_VERSIONS: u32 = 1000;
 /// So many times as long as it has listed, a node rests for each node that there is.
@@ -26,9 +27,10 @@ const REST_FACTOR: u32 = 50;
 const PAGE_TIME_MAX: Duration = Duration::from_millis(100);
 /// Pages between two rests: a small store is seen at once.
 const PAGES_AT_ONCE: u32 = 4;
-/// Between two passes, and after one that failed.
-const PAUSE: Duration = Duration::from_secs(60);
+/// After a pass that failed.
 const RETRY: Duration = Duration::from_secs(10);
+/// Of so many passes it is remembered when they ended: clients look at no more.
+const ENDS_MAX: usize = 16;
 
 /// MinIO's label of a range, its first value, and the one behind its last.
 type Range = (&'static str, u64, u64);
@@ -74,9 +76,36 @@ struct Passed {
     buckets_ended: u64,
 }
 
+/// The passes since the process started.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Cycles {
+    /// How many came to their end.
+    pub(crate) count: u64,
+    /// When the last of those did, the oldest first.
+    pub(crate) ends: Vec<WallMs>,
+    /// When the newest pass began.
+    pub(crate) began: Option<WallMs>,
+    pub(crate) is_under_way: bool,
+}
+
+impl Cycles {
+    fn begin(&mut self, now: WallMs) {
+        (self.began, self.is_under_way) = (Some(now), true);
+    }
+
+    fn complete(&mut self, now: WallMs) {
+        self.count += 1;
+        if self.ends.len() == ENDS_MAX {
+            self.ends.remove(0);
+        }
+        self.ends.push(now);
+    }
+}
+
 #[derive(Clone, Default)]
 pub(super) struct Surveyed {
     passed: Passed,
+    pub(super) cycles: Cycles,
     /// When the last whole pass ended, and what it found in each bucket.
     last: Option<(Moment, Arc<BTreeMap<String, Distribution>>)>,
 }
@@ -85,6 +114,8 @@ pub(super) struct Surveyed {
 pub(super) struct Survey<M: Mailbox, R: Runtime> {
     store: Store<M, R>,
     nodes: u32,
+    /// Between two passes, as it is set now.
+    pause: Box<dyn Fn() -> Duration>,
     /// It walks, or pauses.
     is_busy: Cell<bool>,
     /// Pages since the last rest, and how long they took.
@@ -93,9 +124,13 @@ pub(super) struct Survey<M: Mailbox, R: Runtime> {
 }
 
 impl<M: Mailbox, R: Runtime> Survey<M, R> {
-    pub(super) fn new(store: Store<M, R>, nodes: u32) -> Rc<Self> {
+    pub(super) fn new(
+        store: Store<M, R>,
+        nodes: u32,
+        pause: impl Fn() -> Duration + 'static,
+    ) -> Rc<Self> {
         let (is_busy, unrested, surveyed) = Default::default();
-        Rc::new(Self { store, nodes, is_busy, unrested, surveyed })
+        Rc::new(Self { store, nodes, pause: Box::new(pause), is_busy, unrested, surveyed })
     }
 
     pub(super) fn surveyed(&self) -> Surveyed {
@@ -106,11 +141,15 @@ impl<M: Mailbox, R: Runtime> Survey<M, R> {
         if self.is_busy.replace(true) {
             return;
         }
+        self.surveyed.borrow_mut().cycles.begin(self.store.runtime().wall());
         let survey = Rc::clone(self);
         self.store.runtime().spawn(async move {
             let passed = survey.pass().await;
             let passed = passed.inspect_err(|error| tracing::debug!(%error, "survey broken off"));
-            survey.store.runtime().sleep(if passed.is_ok() { PAUSE } else { RETRY }).await;
+            survey.surveyed.borrow_mut().cycles.is_under_way = false;
+            let pause = (survey.pause)();
+            let rest = if passed.is_ok() { pause } else { RETRY };
+            rest_for(survey.store.runtime(), rest, || (survey.pause)() != pause).await;
             survey.is_busy.set(false);
         });
     }
@@ -127,7 +166,9 @@ impl<M: Mailbox, R: Runtime> Survey<M, R> {
             };
             self.surveyed.borrow_mut().passed.buckets_ended += 1;
         }
-        self.surveyed.borrow_mut().last = Some((self.store.runtime().now(), Arc::new(found)));
+        let (runtime, mut surveyed) = (self.store.runtime(), self.surveyed.borrow_mut());
+        surveyed.last = Some((runtime.now(), Arc::new(found)));
+        surveyed.cycles.complete(runtime.wall());
         Ok(())
     }
 
@@ -261,7 +302,10 @@ fn age(age: Duration, server: &str, text: &mut Text) {
 
 #[cfg(test)]
 mod tests {
+    use basalt_engine::units::DriveIndex;
+
     use super::*;
+    use crate::object::testing::{DRIVES, TestStore};
 
     #[test]
     fn a_key_counts_once_with_all_its_versions() {
@@ -279,5 +323,27 @@ mod tests {
         assert_eq!(found.sizes, [1, 1, 0, 0, 0, 1, 0, 0, 0, 0, 1]);
         assert_eq!(found.versions, [1, 1, 1, 0, 0, 0, 0]);
         assert_eq!(Count::default().finish().sizes, [0; SIZES.len()]);
+    }
+
+    #[test]
+    fn a_cycle_is_a_pass_that_came_to_its_end() {
+        let world = TestStore::new(1, 1_700_000_000_000);
+        let survey = Survey::new(world.store.clone(), 1, || Duration::from_secs(60));
+        let ask_and_wait = |seconds| {
+            survey.begin_if_due();
+            let cycles = survey.surveyed().cycles;
+            world.simulation.run_for(Duration::from_secs(seconds));
+            (cycles.count, cycles.is_under_way)
+        };
+        assert_eq!([30, 40, 70].map(ask_and_wait), [(0, true), (1, false), (1, true)]);
+        world.mailbox.off.borrow_mut().extend((0..DRIVES).map(DriveIndex));
+        assert_eq!(ask_and_wait(600), (2, true));
+        world.mailbox.off.borrow_mut().clear();
+        for count in 2..20 {
+            assert_eq!(ask_and_wait(70), (count, true));
+        }
+        let Cycles { ends, began, .. } = survey.surveyed().cycles;
+        assert!(ends.len() == ENDS_MAX && ends.is_sorted_by_key(|end| end.0), "{ends:?}");
+        assert!(began.is_some_and(|began| (ends[14].0..=ends[15].0).contains(&began.0)));
     }
 }

@@ -58,9 +58,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let times = parameters.one("n").parse::<u64>().ok().filter(|times| *times > 0);
         let interval = nanos(parameters.one("interval")).unwrap_or_default();
         let interval = Duration::from_nanos(interval).max(Duration::from_secs(1));
-        let server = self.clone();
+        let hosts = parameters.one("hosts").split(',').filter(|host| !host.is_empty());
+        let (server, hosts) = (self.clone(), hosts.map(str::to_owned).collect::<Vec<_>>());
         let news = stream::unfold(1, move |turn| {
-            let (server, signed) = (server.clone(), Rc::clone(&signed));
+            let (server, signed, hosts) = (server.clone(), Rc::clone(&signed), hosts.clone());
             async move {
                 if times.is_some_and(|times| turn > times) {
                     return None;
@@ -68,7 +69,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 if turn > 1 {
                     server.inner.runtime.sleep(interval).await;
                 }
-                let question = Question::Scanning { is_last: times == Some(turn) };
+                let question = Question::Scanning { hosts, is_last: times == Some(turn) };
                 server.may_still(&signed, question.actions()).await.ok()?;
                 let told = (server.inner.admin)(question).await.ok()?;
                 Some((Bytes::from(told + "\n"), turn + 1))

@@ -62,7 +62,9 @@ fn shows(mc: &Mc<'_>, looking: &[&str], acting: &[&str], words: &str) -> Result<
 fn scanner(mc: &Mc<'_>) -> Result<String> {
     let said = mc.run(&["admin", "scanner", "status", "site", "--n", "1", "--json"])?;
     let said = String::from_utf8_lossy(&said);
-    ensure!(said.contains("\"scanner\""), "{said}");
+    ensure!(said.contains("\"current_started\":\"2"), "no cycle has begun: {said}");
+    let of_none = mc.line("admin scanner status site --n 1 --json --nodes none")?;
+    ensure!(!of_none.contains("\"scanner\""), "--nodes has no effect");
     Ok(String::new())
 }
 
