@@ -30,6 +30,7 @@ pub(crate) use text::{known, unknown};
 use crate::environment::Environment;
 use crate::identity::{self, Identities, Keys, Secret};
 use crate::object::{self, Store};
+use crate::webhook::Target;
 
 const CURRENT: &str = "settings/current";
 const HISTORY: &str = "settings/history/";
@@ -158,6 +159,14 @@ impl<M: Mailbox, R: Runtime> Settings<M, R> {
     pub async fn set(&self, text: &str) -> Result<()> {
         self.change(|stored| stored.with(text)).await?;
         self.remember(text, false).await
+    }
+
+    /// Those that these lines name, and that would be on if they were set.
+    pub async fn targets_of_events(&self, text: &str) -> Result<Vec<Target>> {
+        let stored = self.stored().await?.with(text).map_err(Error::Refused)?;
+        let mut targets = self.basis.consider(&stored).map_err(Error::Refused)?.events;
+        targets.retain(|target| text::sections(text).any(|one| one.name() == target.name));
+        Ok(targets)
     }
 
     /// Puts the lines in the place of all that was set.

@@ -8,6 +8,7 @@
 mod courier;
 mod shelf;
 mod target;
+mod trial;
 mod trouble;
 
 use std::cell::RefCell;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use crate::outgoing::Runner;
 use courier::Courier;
 pub use target::{Target, targets};
+pub use trial::reach;
 pub use trouble::is_online;
 
 /// How long a node that stops waits for documents that would be lost with it.

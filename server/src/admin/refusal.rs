@@ -71,6 +71,7 @@ reasons! {
     SecretMissing = 400 "XMinioAdminNoSecretKey" "No secret key was provided.",
     SitesRefused = 400 "XMinioSiteReplicationInvalidRequest" "The sites cannot be changed so",
     SitesUntold = 400 "XMinioSiteReplicationPeerResp" "This deployment has no sites any more, but not all of them know it",
+    TargetUnusable = 400 "XMinioAdminConfigBadJSON" "The target cannot be used",
     TierBucketMissing = 400 "XMinioAdminTierBucketNotFound" "The bucket of the tier does not exist; make it first",
     TierCredentialsInvalid = 400 "XMinioAdminTierInvalidCredentials" "The tier does not let these credentials put, get and delete",
     TierCredentialsMissing = 403 "XMinioAdminTierMissingCredentials" "A tier needs an access key and its secret; roles are not taken.",

@@ -12,6 +12,7 @@ use crate::object;
 use crate::policy::Action;
 use crate::s3::iso;
 use crate::settings::{Error as Unset, Section, Setting, Settings, known, subsystems, unknown};
+use crate::webhook::Target;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
@@ -90,12 +91,14 @@ impl Call {
         CALLS.iter().find(|line| line.2 == self).expect("every call has its line")
     }
 
-    /// Does what is asked, and gives out what is answered, empty where there is nothing.
+    /// Does what is asked, and gives out what is answered, empty where there is nothing. A target of events is set only
+    /// if it passes `try_out`.
     pub async fn run<M: Mailbox, R: Runtime>(
         self,
         settings: &Settings<M, R>,
         parameters: &Parameters,
         body: &[u8],
+        try_out: impl AsyncFn(&Target) -> std::result::Result<(), String>,
     ) -> Result<String> {
         let text = encoding::decode(body).map_err(|error| Unset::Refused(error.to_string()))?;
         let past = parameters.one("restoreId");
@@ -108,7 +111,13 @@ impl Call {
             }
             Self::History => return history(settings, parameters.one("count")).await,
             Self::Import => settings.replace(&text).await?,
-            Self::Set => settings.set(&text).await?,
+            Self::Set => {
+                for target in settings.targets_of_events(&text).await? {
+                    let unusable = |why| Refusal::because(Reason::TargetUnusable, why);
+                    try_out(&target).await.map_err(unusable)?;
+                }
+                settings.set(&text).await?;
+            }
             Self::Reset => settings.reset(&text).await?,
             Self::Restore => settings.restore(past).await?,
             Self::Forget if past == "all" => {

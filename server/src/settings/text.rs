@@ -189,6 +189,11 @@ pub(super) fn lines(text: &str) -> impl Iterator<Item = &str> {
     lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
+/// What the lines are about, as far as this server has it.
+pub(super) fn sections(text: &str) -> impl Iterator<Item = Section<'_>> {
+    lines(text).filter_map(|line| Section::parse(split(line).0))
+}
+
 /// What a line is about, and the rest.
 fn split(line: &str) -> (&str, &str) {
     line.split_once(char::is_whitespace).unwrap_or((line, ""))

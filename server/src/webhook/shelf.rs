@@ -27,6 +27,16 @@ pub(super) fn folder(directory: &Path, part: &Part, target: &str) -> PathBuf {
     directory.join(plain(&part.node)).join(plain(target))
 }
 
+/// Makes the folder, and fails unless files can be made in it.
+pub(super) fn try_out(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    let path = folder.join("trial");
+    File::create(&path)?;
+    // Another core may have tried it at the same time.
+    let _ = fs::remove_file(path);
+    Ok(())
+}
+
 /// Durable when it returns.
 pub(super) fn keep(folder: &Path, core: u16, number: u64, documents: &[Bytes]) -> io::Result<Kept> {
     fs::create_dir_all(folder)?;

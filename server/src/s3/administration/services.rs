@@ -1,11 +1,12 @@
 //! What `mc admin info` tells of the services that this node uses, and the ARNs of its targets for events.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
-use futures_util::future::{join, select};
+use futures_util::future::{join_all, join3, select};
 use serde_json::{Value, json};
 
 use crate::admin::Question;
@@ -13,20 +14,18 @@ use crate::s3::Server;
 use crate::s3::error::Failure;
 use crate::{events, webhook};
 
-/// The rest is worth knowing while drives or the directory do not answer.
+/// The rest is worth knowing while drives, the directory or webhooks do not answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(super) async fn info(&self) -> Result<String, Failure> {
-        let first_look = self.inner.settings.await_first_look();
-        let (info, (ldap, ())) =
-            join((self.inner.admin)(Question::Info), join(self.ldap(), first_look)).await;
+        let (info, ldap, webhooks) =
+            join3((self.inner.admin)(Question::Info), self.ldap(), self.webhooks()).await;
         let mut info: Value = serde_json::from_str(&info?).expect("it was written here");
-        let (endpoints, region) =
-            (self.inner.endpoints.borrow(), self.region().unwrap_or_default());
-        let targets = |subsystem| endpoints.keys().filter(move |name| name.starts_with(subsystem));
+        let region = self.region().unwrap_or_default();
+        let targets = |subsystem| webhooks.keys().filter(move |name| name.starts_with(subsystem));
         let told = |subsystem, called: fn(&str) -> &str| -> Vec<Value> {
-            let one = |name: &String| json!({ called(name): status(webhook::is_online(name)) });
+            let one = |name: &String| json!({ called(name): status(webhooks[name]) });
             targets(subsystem).map(one).collect()
         };
         let mut services = json!({
@@ -45,6 +44,23 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         info["services"] = services;
         Ok(info.to_string())
+    }
+
+    /// Whether each is online, by name. One to which nothing was sent of late may have gone unnoticed.
+    async fn webhooks(&self) -> BTreeMap<String, bool> {
+        self.inner.settings.await_first_look().await;
+        let (runtime, lines) = (&self.inner.runtime, &self.inner.lines);
+        let endpoints = self.inner.endpoints.borrow().clone();
+        let looks = endpoints.into_iter().map(async |(name, origin)| {
+            let is_online = match origin.parse() {
+                Ok(origin) if webhook::is_online(&name) => {
+                    webhook::reach(runtime, lines, &origin, PATIENCE).await.is_ok()
+                }
+                _ => false,
+            };
+            (name, is_online)
+        });
+        join_all(looks).await.into_iter().collect()
     }
 
     async fn ldap(&self) -> Value {

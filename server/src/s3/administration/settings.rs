@@ -24,7 +24,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         secret: &Secret,
     ) -> Result<Answer<M, R>, Failure> {
         let parameters = &parameters(query);
-        let told = call.run(&self.inner.settings, parameters, body).await?;
+        let (targets, lines) = (&self.inner.events.targets, &self.inner.lines);
+        let try_out = async |target: &_| targets.try_out(lines, target).await;
+        let told = call.run(&self.inner.settings, parameters, body, try_out).await?;
         let mut answer = self.told(call.answers(), told.into(), secret).await?;
         if call.applies_at_once() {
             answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));

@@ -227,6 +227,43 @@ fn a_wrong_variable_is_passed_over_and_a_wrong_setting_refused() {
 }
 
 #[test]
+fn a_target_of_events_is_tried_when_it_is_set() {
+    let (world, directory) = (world(), tempfile::tempdir().expect("a directory"));
+    let set = |text: &str| put_text(&world, ("PUT", "set-config-kv"), text);
+    std::fs::write(directory.path().join("file"), "").expect("written");
+    let with =
+        |queue: &str| format!("notify_webhook:a endpoint=http://hook.example queue_dir={queue}");
+    let below = |name: &str| with(directory.path().join(name).to_str().expect("text"));
+    for (text, cause) in [
+        ("notify_webhook:a endpoint=http://dead.example/?key=k".to_owned(), "dead.example: conn"),
+        (below("file/queue"), "Not a directory"),
+        (with("queue"), "not absolute"),
+    ] {
+        let told = set(&text);
+        told.is(400, "XMinioAdminConfigBadJSON");
+        assert!(told.document["Message"].to_string().contains(cause), "{told:?}");
+    }
+    ask(&world, ROOT, "GET", "get-config-kv?key=notify_webhook:a").is(400, "XMinioConfigError");
+    set("notify_webhook:off endpoint=http://dead.example enable=off").is_done();
+    set("audit_webhook endpoint=http://dead.example").is_done();
+    // One that is not named keeps no other from being set.
+    put_text(&world, ("PUT", "config"), "notify_webhook:b endpoint=http://dead.example").is_done();
+    set(&below("queue")).is_done();
+}
+
+#[test]
+fn a_target_that_takes_no_connection_is_offline_before_its_first_event() {
+    let world = world();
+    world.adjust(&[
+        ("MINIO_NOTIFY_WEBHOOK_ENDPOINT_dead", "http://dead.example"),
+        ("MINIO_NOTIFY_WEBHOOK_ENDPOINT_live", "http://hook.example"),
+    ]);
+    let told = json!([{"dead": {"status": "offline"}}, {"live": {"status": "online"}}]);
+    let info = ask(&world, ROOT, "GET", "info").document;
+    assert_eq!(info["services"]["notifications"][0]["webhook"], told);
+}
+
+#[test]
 fn a_write_right_after_a_start_waits_for_the_targets() {
     let world = world();
     let arrived = hook(&world);

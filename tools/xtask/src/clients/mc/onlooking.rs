@@ -116,7 +116,14 @@ pub(super) fn take_one(listener: &TcpListener) -> Result<String> {
     let began = Instant::now();
     let mut stream = loop {
         match listener.accept() {
-            Ok((stream, _)) => break stream,
+            Ok((stream, _)) => {
+                stream.set_nonblocking(false)?;
+                stream.set_read_timeout(Some(REQUEST_LIMIT))?;
+                // A server that only tries the endpoint sends nothing.
+                if stream.peek(&mut [0]).context("a request at the webhook")? > 0 {
+                    break stream;
+                }
+            }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 ensure!(began.elapsed() < REQUEST_LIMIT, "nothing came to the webhook");
                 thread::sleep(Duration::from_millis(20));
@@ -124,8 +131,6 @@ pub(super) fn take_one(listener: &TcpListener) -> Result<String> {
             Err(error) => return Err(error.into()),
         }
     };
-    stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(REQUEST_LIMIT))?;
     let mut taken = Vec::new();
     // A document ends with the brace that closes it.
     while !taken.ends_with(b"}") {

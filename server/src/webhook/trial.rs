@@ -1,0 +1,56 @@
+//! Whether a target can be used just now, found out without sending it anything.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::seam::Runtime;
+use futures_util::future::{Either, select};
+use http::Uri;
+use http::uri::Scheme;
+
+use super::{Target, Webhooks, shelf};
+use crate::outgoing::{Destination, Dialer};
+
+/// Fails with the cause unless the endpoint takes a connection in time.
+pub async fn reach(
+    runtime: &impl Runtime,
+    dialer: &Dialer,
+    endpoint: &Uri,
+    patience: Duration,
+) -> Result<(), String> {
+    let usual = if endpoint.scheme() == Some(&Scheme::HTTPS) { 443 } else { 80 };
+    let to = Destination {
+        host: endpoint.host().unwrap_or_default().trim_matches(['[', ']']).to_owned(),
+        port: endpoint.port_u16().unwrap_or(usual),
+        is_secure: false,
+        trusts_anybody: false,
+    };
+    match select(dialer(to), pin!(runtime.sleep(patience))).await {
+        Either::Left((line, _)) => line.map(drop).map_err(|error| error.to_string()),
+        Either::Right(_) => Err("no answer in time".to_owned()),
+    }
+}
+
+impl<R: Runtime> Webhooks<R> {
+    /// Fails with cause and remedy where this node cannot reach the endpoint, or write into the directory.
+    pub async fn try_out(&self, dialer: &Dialer, target: &Target) -> Result<(), String> {
+        let Target { name, endpoint, patience, .. } = target;
+        reach(&self.runtime, dialer, endpoint, *patience).await.map_err(|cause| {
+            let origin = target.origin();
+            format!("{name} does not reach {origin}: {cause}; start what listens there first")
+        })?;
+        let Some(directory) = &target.directory else { return Ok(()) };
+        let unusable = |cause: &str| {
+            let shown = directory.display();
+            format!(
+                "{name} cannot use queue_dir={shown}: {cause}; name a directory that the server may write to"
+            )
+        };
+        if !directory.is_absolute() {
+            return Err(unusable("the path is not absolute"));
+        }
+        let folder = shelf::folder(directory, &self.part, name);
+        let tried = self.runtime.aside(move || shelf::try_out(&folder)).await;
+        tried.and_then(|tried| tried).map_err(|error| unusable(&error.to_string()))
+    }
+}
