@@ -64,6 +64,8 @@ pub enum Error {
     /// Nothing was changed, for this reason.
     Refused(String),
     NoSuchPast,
+    /// Nothing is set of the target of this name.
+    NoSuchTarget(String),
     Store(object::Error),
 }
 
@@ -133,6 +135,18 @@ impl<M: Mailbox, R: Runtime> Settings<M, R> {
         kept(&self.store).await
     }
 
+    /// For who asks about the section `name`: with the parity of REDUCED_REDUNDANCY that holds in the first pool, where
+    /// none is set. Not for an export: it follows from the drives and from STANDARD, and would stay when these change.
+    pub async fn shown(&self, name: &str) -> Result<Stored> {
+        let stored = self.stored().await?;
+        if !name.starts_with("storage_class") || stored.get("storage_class", "rrs").is_some() {
+            return Ok(stored);
+        }
+        let Ok(Adjustable { parity, .. }) = self.basis.consider(&stored) else { return Ok(stored) };
+        let line = format!("storage_class rrs=EC:{}", parity[0].reduced_redundancy);
+        stored.with(&line).map_err(Error::Refused)
+    }
+
     /// With its secrets.
     pub async fn opened(&self) -> Result<Stored> {
         let mut stored = self.stored().await?;
@@ -177,6 +191,11 @@ impl<M: Mailbox, R: Runtime> Settings<M, R> {
 
     /// Has a subsystem, or some keys of it, be as usual: `subsystem key …`.
     pub async fn reset(&self, text: &str) -> Result<()> {
+        if let Some(name) = self.stored().await?.missing_target(text) {
+            // Whoever removed a provider before may not have come to say so.
+            self.identities.publish().await?;
+            return Err(Error::NoSuchTarget(name.to_owned()));
+        }
         self.change(|stored| stored.without(text)).await
     }
 

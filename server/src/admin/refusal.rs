@@ -47,6 +47,7 @@ reasons! {
     NoSuchServiceAccount = 404 "XMinioInvalidIAMCredentials" "The specified service account is not found",
     NoSuchTarget = 400 "XMinioAdminNoSuchConfigTarget" "No such named configuration target exists",
     NoSuchUser = 404 "XMinioAdminNoSuchUser" "The specified user does not exist.",
+    NothingToReset = 404 "XMinioConfigNotFoundError" "Nothing is set of that target.",
     NotAllowed = 403 "XMinioIAMActionNotAllowed" "Specified IAM action is not allowed",
     OnePolicy = 400 "XMinioAdminInvalidRequest" "Only a single policy may be specified here.",
     ProviderExists = 400 "XMinioAdminConfigIDPCfgNameAlreadyExists" "An IDP configuration with the given name already exists",

@@ -57,6 +57,10 @@ impl From<Unset> for Error {
                 Refusal { reason: Reason::SettingRefused, message: message.into() }.into()
             }
             Unset::NoSuchPast => Refusal::from(Reason::NoSuchPast).into(),
+            Unset::NoSuchTarget(name) => {
+                let message = format!("sub-system {name} already deleted or does not exist");
+                Refusal { reason: Reason::NothingToReset, message: message.into() }.into()
+            }
             Unset::Store(error) => error.into(),
         }
     }
@@ -132,7 +136,7 @@ impl Call {
 }
 
 async fn get<M: Mailbox, R: Runtime>(settings: &Settings<M, R>, name: &str) -> Result<String> {
-    let lines = settings.stored().await?.lines(name, settings.environment());
+    let lines = settings.shown(name).await?.lines(name, settings.environment());
     Ok(lines
         .map_err(|message| Refusal { reason: Reason::SettingRefused, message: message.into() })?)
 }

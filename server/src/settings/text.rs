@@ -18,8 +18,8 @@ impl Stored {
         let mut says_something = lines(text).any(leaves_off);
         for line in lines(text).filter(|line| !leaves_off(line)) {
             let (section, rest) = named(line)?;
-            // As with MinIO, what is set is on unless the line says otherwise.
-            if is_of_events(&section) {
+            // As with MinIO, a target of events is on unless the line says otherwise; so is a webhook that is new.
+            if is_of_events(&section) || stored.lacks_endpoint(&section) {
                 stored.unset(&section, "enable");
             }
             for (key, value) in pairs(rest)? {
@@ -41,7 +41,7 @@ impl Stored {
                 }
             }
             // It was off for want of an endpoint, which the environment may have here.
-            if is_of_events(&section) && stored.get(&section.name(), "endpoint").is_none() {
+            if stored.lacks_endpoint(&section) {
                 stored.unset(&section, "enable");
             }
         }
@@ -63,6 +63,21 @@ impl Stored {
             }
         }
         Ok(stored)
+    }
+
+    /// The first target that the lines name and of which nothing was set.
+    pub(super) fn missing_target<'a>(&self, text: &'a str) -> Option<&'a str> {
+        lines(text).map(|line| split(line).0).find(|name| match Section::parse(name) {
+            Some(section) => !section.target.is_empty() && !self.has(&section.name()),
+            None => {
+                let target = name.split_once(':').map_or("", |(_, target)| target);
+                is_absent(name) && !["", "_"].contains(&target)
+            }
+        })
+    }
+
+    fn lacks_endpoint(&self, section: &Section<'_>) -> bool {
+        endpoint(section).is_some_and(|endpoint| self.get(&section.name(), endpoint.key).is_none())
     }
 
     fn add(&mut self, section: &Section<'_>, key: &str, value: String) -> Result<(), String> {
@@ -93,8 +108,11 @@ impl Stored {
                 Some(value) => value,
                 None if *is_secret || *effect == Effect::Retired => continue,
                 // MinIO takes no export that leaves this one empty.
-                None if *key == "enable" && is_of_events(section) => {
-                    self.get(&name, "endpoint").map_or("off", |_| "on")
+                None if *key == "enable"
+                    && let Some(endpoint) = endpoint(section) =>
+                {
+                    let variable = environment.get(&section.variable(endpoint));
+                    if self.lacks_endpoint(section) && variable.is_none() { "off" } else { "on" }
                 }
                 None => usual,
             };
@@ -143,6 +161,11 @@ impl Stored {
         let lines = SUBSYSTEMS.iter().map(|subsystem| self.lines(subsystem.name, environment));
         lines.collect::<Result<_, _>>().expect("they are there")
     }
+}
+
+/// Webhooks alone have one.
+fn endpoint(section: &Section<'_>) -> Option<&'static Setting> {
+    section.subsystem.setting("endpoint")
 }
 
 fn is_of_events(section: &Section<'_>) -> bool {
@@ -264,6 +287,24 @@ mod tests {
         let off = unset.with("notify_webhook enable=off endpoint=http://a").unwrap();
         assert_eq!(unset.with_exported(&told(&off)).unwrap(), off);
         assert!(told(&off.with("notify_webhook endpoint=http://b").unwrap()).contains("enable=on"));
+    }
+
+    #[test]
+    fn a_webhook_is_off_for_want_of_an_endpoint_and_no_longer() {
+        for name in ["audit_webhook", "logger_webhook"] {
+            let told = |stored: &Stored| stored.lines(name, &Environment::of(&[])).unwrap();
+            let unset = Stored::default();
+            assert!(told(&unset).contains("enable=off"));
+            assert_eq!(unset.with_exported(&told(&unset)).unwrap(), unset);
+            let copied = unset.with(&told(&unset)).unwrap();
+            let on = copied.with(&format!("{name} endpoint=http://a")).unwrap();
+            assert!(told(&on).contains("enable=on"));
+            let off = on.with(&format!("{name} enable=off\n{name} batch_size=2")).unwrap();
+            assert!(told(&unset.with_exported(&told(&off)).unwrap()).contains("enable=off"));
+        }
+        let environment = Environment::of(&[("MINIO_AUDIT_WEBHOOK_ENDPOINT", "http://a")]);
+        let told = Stored::default().lines("audit_webhook", &environment).unwrap();
+        assert!(told.contains("enable=on"), "{told}");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::admin::census::{Census, Known};
 use crate::object::testing::settle_all;
-use crate::s3::testing::administrator::{ROOT, Signer, ask, put_sealed, send};
+use crate::s3::testing::administrator::{ROOT, Signer, ask, put_sealed, put_text, send, text};
 use crate::s3::testing::world::{Response, World, world};
 use crate::s3::testing::{ALICE, CAROL, TestRequest};
 use crate::wrapping::WrappingKeys;
@@ -283,4 +283,27 @@ fn what_was_counted_last_stands_while_nobody_can_count() {
     assert_eq!((sizes(&last), last.counted_at), (vec![4], whole.counted_at));
     assert!(last.hindrance.is_some());
     assert_eq!(take(&Census::default()).counted_at, None);
+}
+
+#[test]
+fn the_reduced_parity_that_holds_is_shown_and_not_exported() {
+    let world = world();
+    let shown = || text(&world, "get-config-kv?key=storage_class");
+    assert!(shown().contains(" standard= rrs=EC:1 "), "{}", shown());
+    assert!(text(&world, "config").contains(" standard= rrs= "));
+    put_text(&world, ("PUT", "set-config-kv"), "storage_class standard=EC:0").is_done();
+    assert!(shown().contains(" rrs=EC:0 "), "{}", shown());
+}
+
+#[test]
+fn a_target_that_is_not_there_cannot_be_reset() {
+    let world = world();
+    let reset = |name| put_text(&world, ("DELETE", "del-config-kv"), name);
+    put_text(&world, ("PUT", "set-config-kv"), "audit_webhook:a endpoint=http://a").is_done();
+    for name in ["audit_webhook:a", "audit_webhook", "audit_webhook:_", "api", "notify_kafka"] {
+        reset(name).is_done();
+    }
+    for name in ["audit_webhook:a", "identity_openid:b client_id", "notify_kafka:c"] {
+        reset(name).is(404, "XMinioConfigNotFoundError");
+    }
 }

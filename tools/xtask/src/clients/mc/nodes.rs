@@ -103,15 +103,15 @@ impl Nodes<'_> {
 
     fn go_by_the_same_settings(&self) -> Result<String> {
         let mc = self.mc;
-        mc.run(&["admin", "config", "set", "three", "storage_class", "rrs=EC:1"])?;
+        mc.run(&["admin", "config", "set", "three", "storage_class", "rrs=EC:0"])?;
         for alias in ROOT {
             let said = mc.run(&["admin", "config", "get", alias, "storage_class"])?;
             let said = String::from_utf8_lossy(&said);
-            ensure!(said.contains("rrs=EC:1"), "{alias}: {said}");
+            ensure!(said.contains("rrs=EC:0"), "{alias}: {said}");
         }
         mc.run(&["admin", "config", "reset", "four", "storage_class"])?;
         let said = mc.run(&["admin", "config", "get", "one", "storage_class"])?;
-        ensure!(!String::from_utf8_lossy(&said).contains("rrs=EC:1"), "it was reset");
+        ensure!(!String::from_utf8_lossy(&said).contains("rrs=EC:0"), "it was reset");
         Ok(String::new())
     }
 
