@@ -11,6 +11,10 @@ use super::call::Parameters;
 use super::refusal::{Reason, Refusal};
 use crate::policy::Action;
 
+/// What the log can be held to; any other word means all of it. No line is of the first four. MinIO has none of the
+/// first two either, which are all that `mc` can ask for.
+const LEVELS: [&str; 7] = ["MINIO", "APPLICATION", "FATAL", "EVENT", "ERROR", "WARNING", "INFO"];
+
 /// Asks every node what it has seen since the moment that it told last; in the order of the nodes. The first time
 /// there are no moments yet.
 pub type Look = Rc<dyn Fn(Topic, Vec<u64>) -> LocalBoxFuture<'static, Vec<Told>>>;
@@ -76,8 +80,7 @@ impl View {
     fn of_log(parameters: &Parameters) -> Self {
         let last = parameters.one("limit").parse().ok().filter(|last| *last > 0);
         let level = parameters.one("logType").to_ascii_uppercase();
-        // Older names tell where a line comes from, which is the same for all of them here.
-        let level = Some(level).filter(|level| ["ERROR", "INFO", "WARNING"].contains(&&**level));
+        let level = Some(level).filter(|level| LEVELS.contains(&&**level));
         let node = Some(parameters.one("node")).filter(|node| !node.is_empty());
         let filters = level.map(|level| ("level", level)).into_iter();
         let filters = filters.chain(node.map(|node| ("node", node.to_owned())));
@@ -180,7 +183,10 @@ mod tests {
         ];
         let shown = |query: &[(&str, &str)]| view(Sight::Log, query).expect("a view").begin(&told);
         assert_eq!(shown(&[("logType", "all")]), format!("{one}{other}{third}"));
-        assert_eq!(shown(&[("limit", "1"), ("logType", "minio")]), format!("{other}{third}"));
+        assert_eq!(shown(&[("limit", "1"), ("logType", "any")]), format!("{other}{third}"));
+        for kind in ["minio", "application", "fatal"] {
+            assert_eq!(shown(&[("logType", kind)]), "", "{kind}");
+        }
         assert_eq!(shown(&[("logType", "error"), ("limit", "0")]), format!("{one}{third}"));
         assert_eq!(shown(&[("node", "n2")]), third);
         assert_eq!(shown(&[("node", "n1:9000"), ("logType", "ERROR")]), one);
