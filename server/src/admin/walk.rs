@@ -59,6 +59,11 @@ pub struct Options {
     scan_mode: u8,
     update_parity: bool,
     nolock: bool,
+    /// Only keys of this pool, and of the set with this number in its pool; both from 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pool: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    set: Option<usize>,
 }
 
 const EVERY_BYTE: u8 = 2;
@@ -66,6 +71,10 @@ const EVERY_BYTE: u8 = 2;
 impl Options {
     fn care(&self) -> Care {
         Care { reads: self.scan_mode == EVERY_BYTE, mends: !self.dry_run }
+    }
+
+    fn take_in(&self, (pool, set): (usize, usize)) -> bool {
+        self.pool.is_none_or(|meant| meant == pool) && self.set.is_none_or(|meant| meant == set)
     }
 }
 
@@ -185,7 +194,7 @@ impl<M: Mailbox, R: Runtime> Walks<'_, M, R> {
             self.enter(walk, next, items).await;
             return Ok(true);
         }
-        let care = walk.options.care();
+        let options = &walk.options.clone();
         let versions = listing.entries.into_iter().filter_map(|entry| match entry {
             ListedVersion::Version { object, name, is_marker, .. } => {
                 Some((object.key, name, is_marker))
@@ -194,10 +203,11 @@ impl<M: Mailbox, R: Runtime> Walks<'_, M, R> {
         });
         let (store, of) = (self.store, &bucket);
         let examine = |(key, name, is_marker): (Bytes, VersionName, bool)| async move {
+            let is_meant = options.take_in(self.places.pool_of(store.place(of, &key).set));
             // A marker has no bytes.
-            let found = match is_marker {
+            let found = match is_marker || !is_meant {
                 true => None,
-                false => Some(store.examine(of, &key, Some(name), care).await),
+                false => Some(store.examine(of, &key, Some(name), options.care()).await),
             };
             (key, name, found)
         };
@@ -414,6 +424,44 @@ mod tests {
             assert_eq!(some.len(), 11, "the bucket and what begins so");
             let bucket = Step::Begin(Options::default());
             assert_eq!(told_to_end(&walks, ask("one", "", bucket)).await.0.len(), 1);
+        });
+    }
+
+    #[test]
+    fn a_walk_keeps_to_the_pool_and_the_set_that_are_named() {
+        let world = TestStore::grown(1);
+        let store = world.store.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            // The keys are on the only set of the first pool, and on the first of the second.
+            let places = places(1);
+            let walks = Walks { store: &store, places: &places };
+            store.create_bucket("one").await.expect("made");
+            let mut keys = [0; 2];
+            for key in (0..120).map(|number| Bytes::from(number.to_string())) {
+                keys[usize::from(store.place("one", &key).set.0)] += 1;
+                let put = Put {
+                    bucket: "one".to_owned(),
+                    key,
+                    size: 1,
+                    class: StorageClass::Standard,
+                    metadata: Vec::new(),
+                    tags: Vec::new(),
+                    condition: Condition::None,
+                };
+                store.put(put, &mut Whole::new(vec![1].into())).await.expect("stored");
+            }
+            for (pool, set, expected) in [
+                (Some(0), None, keys[0]),
+                (Some(1), Some(0), keys[1]),
+                (Some(1), Some(1), 0),
+                (Some(2), None, 0),
+                (None, Some(0), 120),
+            ] {
+                let said = json!({"recursive": true, "pool": pool, "set": set});
+                let begin = Step::Begin(serde_json::from_value(said).expect("options"));
+                let (items, _) = told_to_end(&walks, ask("one", "", begin)).await;
+                assert_eq!(items.len(), 1 + expected, "pool {pool:?}, set {set:?}");
+            }
         });
     }
 
