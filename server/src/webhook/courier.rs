@@ -48,12 +48,23 @@ struct Way<R> {
     sent: Cell<Sent>,
     /// Of those that wait, the ones that would be lost with this process.
     unsettled: Cell<usize>,
+    /// Of all that wait. Those of a pack count until its last document is through.
+    bytes: Cell<usize>,
 }
 
 /// Documents that are sent before others are looked at.
 enum Pack {
     Held(Vec<Bytes>),
     Kept(Kept),
+}
+
+impl Pack {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Held(documents) => documents.iter().map(Bytes::len).sum(),
+            Self::Kept(kept) => kept.bytes,
+        }
+    }
 }
 
 impl<R: Runtime> Drop for Courier<R> {
@@ -76,6 +87,7 @@ impl<R: Runtime> Courier<R> {
             directory: Trouble::new(format!("queue_dir of {}", target.name)),
             sent: Cell::default(),
             unsettled: Cell::new(0),
+            bytes: Cell::new(0),
         });
         let (documents, left) = unbounded();
         let (packs, packed) = unbounded();
@@ -94,10 +106,9 @@ impl<R: Runtime> Courier<R> {
     }
 
     pub(super) fn send(&self, document: Bytes) {
-        let way = &self.way;
-        let queue = way.target.borrow().queue.div_ceil(usize::from(way.part.cores));
-        let has_room = way.sent.get().waiting < queue as u64;
-        let is_left = has_room && self.documents.unbounded_send(document).is_ok();
+        let (way, bytes) = (&self.way, document.len());
+        let is_left = way.has_room() && self.documents.unbounded_send(document).is_ok();
+        way.bytes.update(|all| all + if is_left { bytes } else { 0 });
         way.unsettled.set(way.unsettled.get() + usize::from(is_left));
         way.count(|sent| {
             sent.documents += 1;
@@ -117,6 +128,13 @@ impl<R: Runtime> Courier<R> {
 }
 
 impl<R: Runtime> Way<R> {
+    /// In this core's share of the queue, for one more document however long.
+    fn has_room(&self) -> bool {
+        let (target, cores) = (self.target.borrow(), usize::from(self.part.cores));
+        self.sent.get().waiting < target.queue.div_ceil(cores) as u64
+            && self.bytes.get() < target.queue_bytes().div_ceil(cores)
+    }
+
     fn count(&self, change: impl FnOnce(&mut Sent)) {
         let mut sent = self.sent.get();
         change(&mut sent);
@@ -154,6 +172,7 @@ impl<R: Runtime> Way<R> {
         let next = left.last().map_or(0, Kept::next_number).max(self.runtime.wall().0);
         for kept in left {
             self.count(|sent| sent.waiting += kept.documents as u64);
+            self.bytes.update(|all| all + kept.bytes);
             // Whoever sends lives as long as this.
             let _ = packs.unbounded_send(Pack::Kept(kept));
         }
@@ -186,6 +205,7 @@ impl<R: Runtime> Way<R> {
 
     async fn send_all(self: Rc<Self>, mut packs: UnboundedReceiver<Pack>) {
         while let Some(pack) = packs.next().await {
+            let bytes = pack.bytes();
             match pack {
                 Pack::Held(documents) => {
                     let count = documents.len();
@@ -199,6 +219,7 @@ impl<R: Runtime> Way<R> {
                             sent.waiting -= lost;
                             sent.failures += lost;
                         });
+                        self.bytes.update(|all| all - bytes);
                         continue;
                     };
                     if !self.send_each(&documents).await {
@@ -208,6 +229,7 @@ impl<R: Runtime> Way<R> {
                     self.aside(move || kept.remove()).await;
                 }
             }
+            self.bytes.update(|all| all - bytes);
         }
     }
 

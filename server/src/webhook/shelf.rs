@@ -18,6 +18,8 @@ pub(super) struct Kept {
     /// The order in which they were written.
     number: u64,
     pub(super) documents: usize,
+    /// Theirs, without the ends of the lines.
+    pub(super) bytes: usize,
     path: PathBuf,
 }
 
@@ -54,7 +56,7 @@ pub(super) fn keep(folder: &Path, core: u16, number: u64, documents: &[Bytes]) -
     file.sync_all()?;
     fs::rename(&unfinished, &path)?;
     File::open(folder)?.sync_all()?;
-    Ok(Kept { number, documents: documents_count, path })
+    Ok(Kept { number, documents: documents_count, bytes: lines.len() - documents_count, path })
 }
 
 /// What an earlier process left, as far as it is this core's, the oldest first. Then there may have been other cores.
@@ -70,7 +72,9 @@ pub(super) fn left(folder: &Path, part: &Part) -> io::Result<Vec<Kept>> {
         if let Some((core, kept)) = parse(path)
             && core % part.cores == part.core
         {
-            left.push(kept);
+            // What is wrong with the file is told when it is read.
+            let length = fs::metadata(&kept.path).map_or(0, |file| file.len() as usize);
+            left.push(Kept { bytes: length.saturating_sub(kept.documents), ..kept });
         }
     }
     left.sort_unstable();
@@ -84,7 +88,7 @@ fn parse(path: PathBuf) -> Option<(u16, Kept)> {
     let mut fields = path.file_stem()?.to_str()?.split('-');
     let core = fields.next()?.parse().ok()?;
     let (number, documents) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-    Some((core, Kept { number, documents, path }))
+    Some((core, Kept { number, documents, bytes: 0, path }))
 }
 
 impl Kept {

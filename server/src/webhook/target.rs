@@ -14,6 +14,9 @@ use crate::refusal::Refusal;
 use crate::settings::{Section, Stored, subsystem};
 
 const QUEUE_DOCUMENTS: usize = 100_000;
+/// Room in bytes for each document that may wait, which usual ones do not fill; and that of a short queue.
+const QUEUE_BYTES_EACH: usize = 2 << 10;
+const QUEUE_BYTES_MIN: usize = 16 << 20;
 const PAUSE: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -126,6 +129,11 @@ impl Target {
             pause: duration("retry_interval", PAUSE)?,
             patience: duration("http_timeout", PATIENCE)?,
         }))
+    }
+
+    /// Bytes that may wait, on all cores together.
+    pub(super) fn queue_bytes(&self) -> usize {
+        self.queue.saturating_mul(QUEUE_BYTES_EACH).max(QUEUE_BYTES_MIN)
     }
 
     /// Without what it may say beside the address: that can be a secret.

@@ -97,6 +97,34 @@ fn documents_wait_for_an_endpoint_and_no_more_than_have_room() {
 }
 
 #[test]
+fn long_documents_fill_a_queue_by_their_bytes() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let in_files = [("QUEUE_SIZE", "100"), ("QUEUE_DIR", directory.path().to_str().expect("text"))];
+    let long = Bytes::from(vec![b'a'; 1 << 20]);
+    for (settings, left_before) in [(&in_files[..1], 0), (&in_files, 0), (&in_files, 4)] {
+        let simulation = Simulation::new(1);
+        let (runtime, endpoint) = (simulation.group(), Rc::new(Endpoint::default()));
+        // A quarter of 16 MiB is this core's.
+        let webhooks = core(&runtime, &endpoint, 0, 4);
+        endpoint.is_away.set(true);
+        webhooks.aim(&[target(settings)]);
+        let send_six = || {
+            simulation.run_for(Duration::from_secs(60));
+            (0..6).for_each(|_| webhooks.send(&long));
+            let sent = webhooks.sent()["audit_webhook:hook"];
+            (sent.waiting, sent.skipped)
+        };
+        assert_eq!(send_six(), (4, 2 + left_before));
+        endpoint.is_away.set(false);
+        assert_eq!(send_six(), (4, 4 + left_before), "what was delivered has made room");
+        endpoint.is_away.set(true);
+        simulation.run_for(Duration::from_secs(1));
+        assert_eq!(endpoint.bodies().len(), 4);
+        runtime.stop();
+    }
+}
+
+#[test]
 fn a_target_that_moves_or_goes_takes_its_documents_along() {
     let simulation = Simulation::new(1);
     let (runtime, endpoint) = (simulation.group(), Rc::new(Endpoint::default()));

@@ -119,6 +119,7 @@ fn requests_are_told_by_operation_and_bucket() {
         (format!("minio_notify_target_total_events{events}"), "12"),
         (format!("minio_notify_events_skipped_total{{{server}}}"), "2"),
         (format!("minio_cluster_webhook_failed_messages{logs}"), "5"),
+        (format!("basalt_webhook_skipped_total{logs}"), "2"),
         (format!("minio_audit_total_messages{hook}"), "12"),
         (format!("minio_audit_failed_messages{hook}"), "5"),
         (format!("minio_audit_target_queue_length{hook}"), "1"),

@@ -10,6 +10,7 @@ use crate::webhook::{self, Sent};
 const DOCUMENTS: &str = "Documents for the target.";
 const FAILURES: &str = "Those that did not reach it, by attempt.";
 const WAITING: &str = "Those that wait.";
+const SKIPPED: &str = "Those lost to a full queue.";
 const SENDING: &str = "Requests to it that are under way.";
 
 const MESSAGES: [(Figure<Sent>, &str); 2] = [
@@ -25,7 +26,7 @@ const OF_TARGET: [(Figure<Sent>, &str); 4] = [
 const OF_ALL_TARGETS: [(Figure<Sent>, &str); 4] = [
     (("events_sent_total", "Events that targets took.", |all| all.delivered), "counter"),
     (("events_errors_total", FAILURES, |all| all.failures), "counter"),
-    (("events_skipped_total", "Those lost to a full queue.", |all| all.skipped), "counter"),
+    (("events_skipped_total", SKIPPED, |all| all.skipped), "counter"),
     (("current_send_in_progress", SENDING, |all| all.sending), "gauge"),
 ];
 
@@ -57,6 +58,8 @@ pub(super) fn tell(counts: &Counts, server: &str, text: &mut Text) {
         server,
         text,
     );
+    let skipped: Figure<Sent> = ("skipped_total", SKIPPED, |one| one.skipped);
+    families("basalt_webhook", &[(skipped, "counter")], &logs, server, text);
     let online = "minio_cluster_webhook_online";
     text.family(online, "0: the last attempt failed.", "gauge");
     for row @ ([_, (_, name)], _) in &logs {
