@@ -35,6 +35,15 @@ pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), Refusal> {
     result
 }
 
+/// What this thread logs while it does that, among what other tests do.
+#[cfg(test)]
+pub(crate) fn during(work: impl FnOnce()) -> String {
+    let after = |number| since(number, basalt_engine::units::DeploymentId(0), "node");
+    let before = after(0).until;
+    tracing::subscriber::with_default(registry().with(recent::Keeper), work);
+    after(before).lines
+}
+
 fn default_filter() -> EnvFilter {
     EnvFilter::new("info")
 }

@@ -43,7 +43,7 @@ pub(in crate::admin::identities) async fn write<M: Mailbox, R: Runtime>(
             if entry.is_group { &mut documents.of_groups } else { &mut documents.of_others };
         of_its_kind.extend(its.map(|mapping| (dn, mapping)));
     }
-    let providers = identities.providers().await?;
+    let (providers, mut without_directory) = (identities.providers().await?, 0);
     for (access_key, key) in identities.list_opened::<AccessKey>().await? {
         let is_roots = identities.is_root(&key.parent);
         if is_roots && (!asking.is_root || asking.is_bound) {
@@ -51,9 +51,12 @@ pub(in crate::admin::identities) async fn write<M: Mailbox, R: Runtime>(
         }
         let (groups, claims) = match key.guest {
             None => (None, None),
-            Some(guest) if providers.standing(&guest).is_none() => continue,
             // The archive has no place for the provider, with which such a key ends.
             Some(Guest { source: Source::OpenId { .. }, .. }) => continue,
+            Some(guest) if providers.standing(&guest).is_none() => {
+                without_directory += 1;
+                continue;
+            }
             Some(Guest { name, source: Source::Ldap { user, groups, .. }, .. }) => {
                 let (ldap_user, ldap_actual_user) = (name.clone(), name);
                 (Some(groups), Some(Claims { ldap_user, ldap_actual_user, ldap_username: user }))
@@ -76,6 +79,13 @@ pub(in crate::admin::identities) async fn write<M: Mailbox, R: Runtime>(
             claims,
         };
         documents.keys.insert(access_key, entry);
+    }
+    if without_directory > 0 {
+        tracing::warn!(
+            keys = without_directory,
+            "an export of identities leaves out access keys whose directory (LDAP) is switched off, removed or at \
+             another address; to have them, switch it on at the server_addr that it had, and export again"
+        );
     }
     context.aside(move || documents.write()).await
 }

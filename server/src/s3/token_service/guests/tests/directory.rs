@@ -290,6 +290,16 @@ fn access_keys_move_with_their_directory() {
     assert_eq!(new.ask_as(KEY, "PUT", "/bucket/key", &[], b"").status, 403);
 }
 
+#[test]
+fn the_log_warns_of_access_keys_that_an_export_leaves_out() {
+    let world = with_key();
+    let export = || drop(answer(&world, ROOT, ("GET", "export-iam"), b""));
+    let warns = || crate::logging::during(export).contains("leaves out access keys");
+    assert!(!warns());
+    put_text(&world, ("PUT", "set-config-kv"), "identity_ldap enable=off").is_done();
+    assert!(warns());
+}
+
 /// A user of the store is not whoever has the same name in the directory, and rights of others take a right.
 #[test]
 fn nobody_makes_access_keys_for_others_of_a_directory() {
