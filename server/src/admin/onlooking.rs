@@ -11,9 +11,9 @@ use super::call::Parameters;
 use super::refusal::{Reason, Refusal};
 use crate::policy::Action;
 
-/// What the log can be held to; any other word means all of it. No line is of the first four. MinIO has none of the
-/// first two either, which are all that `mc` can ask for.
-const LEVELS: [&str; 7] = ["MINIO", "APPLICATION", "FATAL", "EVENT", "ERROR", "WARNING", "INFO"];
+/// What the log can be held to; any other word means all of it, as `minio` does: every line is the server's own. No line
+/// is of the first three.
+const LEVELS: [&str; 6] = ["APPLICATION", "FATAL", "EVENT", "ERROR", "WARNING", "INFO"];
 
 /// Asks every node what it has seen since the moment that it told last; in the order of the nodes. The first time
 /// there are no moments yet.
@@ -183,8 +183,8 @@ mod tests {
         ];
         let shown = |query: &[(&str, &str)]| view(Sight::Log, query).expect("a view").begin(&told);
         assert_eq!(shown(&[("logType", "all")]), format!("{one}{other}{third}"));
-        assert_eq!(shown(&[("limit", "1"), ("logType", "any")]), format!("{other}{third}"));
-        for kind in ["minio", "application", "fatal"] {
+        assert_eq!(shown(&[("limit", "1"), ("logType", "minio")]), format!("{other}{third}"));
+        for kind in ["application", "fatal"] {
             assert_eq!(shown(&[("logType", kind)]), "", "{kind}");
         }
         assert_eq!(shown(&[("logType", "error"), ("limit", "0")]), format!("{one}{third}"));
