@@ -15,6 +15,7 @@ mod sessions;
 mod sites;
 mod subject;
 mod temporary;
+mod visitors;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! Access keys of people whom a directory knows follow it: they go by the groups that their owner is in, and are switched
-//! off when it has left.
+//! Access keys and temporary credentials of people whom a directory knows follow it: they go by the groups that their owner
+//! is in. When it has left, keys are switched off and temporary credentials end.
 //!
 //! Invariants: a directory that does not answer changes nothing. No key is removed here, and none is switched on.
 
@@ -28,39 +28,44 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             if is_in_charge().await
                 && let Err(error) = self.follow_directory(client).await
             {
-                tracing::warn!(%error, "access keys were not compared with the directory: those of people who have left it go on until the next try");
+                tracing::warn!(%error, "access keys and sessions were not compared with the directory: those of people who have left it go on until the next try");
             }
         }
     }
 
     async fn follow_directory(&self, client: &Client<R>) -> Result<()> {
-        let providers = self.providers().await?;
+        let (providers, visitors) = (self.providers().await?, self.visitors().await?);
         let Some(directory) = &providers.ldap else { return Ok(()) };
         if !client.is_whole(directory).await {
             tracing::warn!(
-                "the directory (LDAP) does not answer, or lacks a search base: access keys of people who have left it go on"
+                "the directory (LDAP) does not answer, or lacks a search base: access keys and sessions of people who have left it go on"
             );
             return Ok(());
         }
         let mut people = BTreeMap::new();
-        for (name, key) in self.list::<AccessKey>().await? {
-            let Some(was @ Guest { source: Source::Ldap { user, .. }, .. }) = &key.guest else {
-                continue;
-            };
+        let keys = self.list::<AccessKey>().await?;
+        let keys = keys
+            .iter()
+            .filter_map(|(name, key)| Some((key.guest.as_ref()?, Some((name, key.enabled)))));
+        for (was, key) in keys.chain(visitors.iter().map(|guest| (guest, None))) {
+            let Source::Ldap { user, .. } = &was.source else { continue };
             if providers.standing(was).is_none() {
                 continue;
             }
             if !people.contains_key(user) {
                 let known = client.known(directory, user).await.inspect_err(|error| {
-                    tracing::warn!(user, %error, "the access keys of somebody stay as they are");
+                    tracing::warn!(user, %error, "the access keys and sessions of somebody stay as they are");
                 });
                 people.insert(user.clone(), known);
             }
             let Ok(known) = &people[user] else { continue };
             // Somebody else may sign in by that name now.
             let now = known.as_ref().filter(|now| now.name == was.name);
-            if now.map_or(key.enabled, |now| now != was) {
-                self.let_follow(&name, was, now).await?;
+            match key {
+                _ if now == Some(was) => {}
+                Some((_, false)) if now.is_none() => {}
+                Some((name, _)) => self.let_follow(name, was, now).await?,
+                None => self.let_visitor_follow(was, now).await?,
             }
         }
         Ok(())

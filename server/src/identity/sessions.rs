@@ -16,7 +16,7 @@ use super::{Identities, Kept, Result};
 
 pub(super) const NOTED_MAX: usize = 32;
 /// Credentials are given out after this long, noted or not.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Session {

@@ -1,7 +1,7 @@
 //! Credentials that end by themselves. Nothing has to be kept of them: the session token says whose they are and until
 //! when, and is signed with the deployment's own key; the secret follows from that key and the access key. They end
-//! with their user, or when its tokens are revoked; those of a guest end with its provider, those of root and of
-//! a file's users with their credentials, and all when the key is renewed.
+//! with their user, or when its tokens are revoked; those of a guest end with its provider or when it leaves its directory
+//! ([`super::visitors`]), those of root and of a file's users with their credentials, and all when the key is renewed.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -78,7 +78,9 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             Holder::Guest(guest) => (guest.name.clone(), Some(pack(guest))),
         };
         let mark = self.mark_of(&parent, &keys).filter(|_| guest.is_none());
-        if guest.is_none() {
+        if let Holder::Guest(guest) = holder {
+            self.note_visitor(guest, (now_ms, exp * 1000)).await;
+        } else {
             let session = Session {
                 access_key: access_key.clone(),
                 expires_ms: exp * 1000,
@@ -123,7 +125,10 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         }
         let Some(secret) = secret(&keys, key, access_key) else { return Ok(None) };
         let owner = match &claims.guest {
-            Some(guest) => self.guest(&unpack(guest)?).await?,
+            Some(guest) => match self.as_last_known(unpack(guest)?, claims.iat_ms).await? {
+                Some(guest) => self.guest(&guest).await?,
+                None => None,
+            },
             None => self.holder(&claims.parent, claims.mark.as_deref(), claims.iat_ms).await?,
         };
         let Some(owner) = owner else { return Ok(None) };

@@ -223,15 +223,74 @@ fn read_by_key(world: &World) -> String {
     answer.element("Code").to_owned()
 }
 
+fn let_a_round_pass(world: &World) {
+    world.simulation.run_for(Duration::from_secs(610));
+    // Requests are signed for that time.
+    set_clock(world, 0);
+}
+
+fn set_clock(world: &World, ahead_ms: i64) {
+    let now_ms = WALL_START_MS + (world.runtime.now().0 / 1_000_000) as i64;
+    world.runtime.set_wall(WallSkew { offset_ms: NOW_MS as i64 + ahead_ms - now_ms, drift_ppm: 0 });
+}
+
+#[test]
+fn sessions_follow_the_directory_and_end_with_their_owner() {
+    let (world, _) = begin();
+    with_directory(&world);
+    attach(&world, ("group", "cn=staff,ou=groups,dc=test"), "readonly").is_done();
+    world.runtime.spawn(world.server().clone().follow_directory_forever(async || true));
+    let her = "uid=ann,ou=people,dc=test";
+    let ann = (her, "ann's word", vec![("uid", "ann")]);
+    let other = ("uid=ben,ou=people,dc=test", "", vec![("uid", "ben")]);
+    let staff = |member| ("cn=staff,ou=groups,dc=test", "", vec![("member", member)]);
+    let sign_in = || Session::of(&sign_in_by(&world, "ann", "ann's word"));
+    let first = sign_in();
+    assert!(first.reads(&world, "key"));
+    world.directory.set(vec![ann.clone(), staff(other.0)]);
+    let_a_round_pass(&world);
+    assert!(!first.reads(&world, "key"), "she has left her group");
+
+    // What a sign-in learns binds at once, and is followed as well.
+    world.directory.set(vec![ann.clone(), staff(her)]);
+    let second = sign_in();
+    assert!(first.reads(&world, "key") && second.reads(&world, "key"));
+    world.directory.set(vec![ann.clone(), staff(other.0)]);
+    let_a_round_pass(&world);
+    assert!(!first.reads(&world, "key") && !second.reads(&world, "key"));
+
+    let has_ended = |session: &Session| {
+        let (status, code) = session.ask(&world, "GET", "/bucket/key");
+        status >= 400 && code != "AccessDenied"
+    };
+    world.directory.set(vec![staff(her)]);
+    let_a_round_pass(&world);
+    assert!(!has_ended(&first), "nobody at all is there, which says nothing of her");
+    world.directory.set(vec![other, staff(her)]);
+    let_a_round_pass(&world);
+    assert!(has_ended(&first) && has_ended(&second));
+
+    // Whoever has her name later gets sessions of its own, and not hers back.
+    world.directory.set(vec![ann, staff(her)]);
+    set_clock(&world, 650_000);
+    assert!(sign_in().reads(&world, "key") && has_ended(&first));
+    let kept = || {
+        let store = world.store.clone();
+        let read = async move { store.values("visitor/").await };
+        world.simulation.block_on(&world.runtime, read).expect("the drives answer").len()
+    };
+    world.simulation.run_for(Duration::from_secs(3600));
+    assert_eq!(kept(), 1);
+    world.simulation.run_for(Duration::from_secs(2 * 3600));
+    assert_eq!(kept(), 0, "all have expired");
+}
+
 #[test]
 fn access_keys_follow_the_directory_while_it_answers() {
     let world = with_key();
     world.runtime.spawn(world.server().clone().follow_directory_forever(async || true));
     let later = || {
-        world.simulation.run_for(Duration::from_secs(610));
-        // Requests are signed for that time.
-        let offset_ms = NOW_MS as i64 - WALL_START_MS - (world.runtime.now().0 / 1_000_000) as i64;
-        world.runtime.set_wall(WallSkew { offset_ms, drift_ppm: 0 });
+        let_a_round_pass(&world);
         read_by_key(&world)
     };
     let ann = |dn| (dn, "", vec![("uid", "ann")]);
