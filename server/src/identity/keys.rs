@@ -2,7 +2,7 @@
 //! has: one that is derived from the root credentials, or the operator's own (`MINIO_KMS_SECRET_KEY`).
 //!
 //! Where a node starts with other credentials, and is told the former ones, a new key is made, every secret is sealed
-//! anew, and the old key is forgotten ([`Identities::renew_keys`]): the former credentials open nothing that is kept. Nor
+//! anew, and the old key is forgotten a while later ([`Identities::renew_keys_at_start`]): the former credentials open nothing that is kept. Nor
 //! anything that is left over on a drive: secrets that were superseded stay there, but the keys as they were wrapped before
 //! do not ([`basalt_engine::veil`]).
 
@@ -26,9 +26,11 @@ use crate::{object, settings};
 
 /// Between two attempts at a start, while drives are missing or another node is at it.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+/// What was sealed with a key is written within this time, or never.
+const SLOWEST_WRITE: Duration = Duration::from_secs(600);
 /// For drives to veil the first key, as they do a moment after the first start: so many looks, at this distance.
 const VEIL_LOOKS: (usize, Duration) = (30, Duration::from_millis(100));
-/// So many keys fit a record. There are more than two only where renewals were cut short.
+/// So many keys fit a record. There are more than two only where credentials change again within minutes.
 const KEYS_MAX: usize = 16;
 
 /// As the keys stand in the store: the newest first.
@@ -136,24 +138,23 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         Ok(keys)
     }
 
-    /// Renews the keys once the drives answer, and one without a veil at the end of an upgrade. What an operator has to do is logged.
+    /// Renews the keys once the drives answer, and one without a veil at the end of an upgrade. Ends when only the newest
+    /// is left. What an operator has to do is logged.
     pub async fn renew_keys_at_start(self) {
-        let (mut is_due, mut is_start) = (true, true);
         loop {
-            let is_last = self.store.veils_values();
+            let is_upgraded = self.store.veils_values();
             let renewal = async {
-                let kept = self.store.value(KEYS).await?.as_ref().map(decode).transpose()?;
-                is_due |= kept.is_some_and(|kept| self.has_outlived(&kept));
-                if is_due { self.renew(is_start).await } else { Ok(()) }
+                let Some(newest) = self.renew_keys().await? else { return Ok(is_upgraded) };
+                self.store.runtime().sleep(SLOWEST_WRITE).await;
+                self.forget_keys_before(newest).await.map(|()| false)
             };
             match renewal.await {
-                Ok(()) if is_last => return,
-                Ok(()) => is_due = false,
-                Err(Error::Store(_)) => {}
+                Ok(true) => return,
+                Ok(false) | Err(Error::Store(_)) => {
+                    self.store.runtime().sleep(RENEWAL_INTERVAL).await
+                }
                 Err(error) => return tracing::error!("users cannot sign in: {error}"),
             }
-            is_start = false;
-            self.store.runtime().sleep(RENEWAL_INTERVAL).await;
         }
     }
 
@@ -162,20 +163,15 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         self.store.veils_values() && kept.keys.first().is_some_and(|newest| !newest.is_veiled)
     }
 
-    /// Seals everything anew where the keys are wrapped with former credentials, or had no veil. The old key stays until a
-    /// later start finds nothing that it has sealed: somebody may have been slow to write.
-    pub async fn renew_keys(&self) -> Result<()> {
-        self.renew(true).await
-    }
-
-    /// Unless it `is_start`, the newest key may be seconds old, made by a node that was faster.
-    async fn renew(&self, is_start: bool) -> Result<()> {
+    /// Seals everything anew where the keys are wrapped with former credentials, or had no veil. Names the newest key if
+    /// there are older ones: those stay, since somebody may be slow to write what they have sealed.
+    pub async fn renew_keys(&self) -> Result<Option<u32>> {
         let before = self.store.value_to_change(KEYS).await?;
-        let Some(bytes) = &before.bytes else { return Ok(()) };
+        let Some(bytes) = &before.bytes else { return Ok(None) };
         let ((keys, is_former), kept) = (self.unwrap(bytes)?, decode(bytes)?);
         let is_due = is_former || self.has_outlived(&kept);
         if !is_due && keys.0.len() == 1 {
-            return Ok(());
+            return Ok(None);
         }
         if is_due {
             // With no room for one more they are only wrapped anew: none may go before all is sealed with the newest.
@@ -192,34 +188,38 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         // Whoever seals from now on does it with the new key. Whoever wrote that may not have come to say so.
         self.publish().await?;
         let newest = self.keys().await?.newest();
-        let sealed = self.seal_anew::<User>().await? + self.seal_anew::<AccessKey>().await?;
-        let sealed = sealed + self.seal_anew::<super::RemoteTarget>().await?;
-        let sealed = sealed + self.seal_anew::<super::Tier>().await?;
-        let sealed = sealed + self.seal_anew::<super::Site>().await?;
-        let sealed = sealed + self.seal_anew::<super::SealedEntry>().await?;
-        let sealed = sealed + self.seal_settings_anew().await?;
-        if !is_due && sealed == 0 {
-            return self.forget_keys(newest, if is_start { 1 } else { 2 }).await;
+        let sealed = self.seal_all_anew().await?;
+        if is_due || sealed > 0 {
+            tracing::info!(
+                sealed,
+                "secrets of users are sealed anew, with a key that only the present credentials open"
+            );
         }
-        self.forget_keys(newest, 2).await?;
-        tracing::info!(
-            sealed,
-            "secrets of users are sealed anew, with a key that only the present credentials open"
-        );
-        Ok(())
+        Ok(Some(newest))
     }
 
-    /// All but the newest that are `left`, where all secrets were found sealed with key `newest`.
-    async fn forget_keys(&self, newest: u32, left: usize) -> Result<()> {
+    /// Where nobody has sealed with them for long. They stay if something turns up that they have sealed.
+    async fn forget_keys_before(&self, newest: u32) -> Result<()> {
+        let sealed = self.seal_all_anew().await?;
         let before = self.store.value_to_change(KEYS).await?;
         let mut wrapped = decode(before.bytes.as_ref().expect("nobody removes it"))?;
-        // Another node may have begun a renewal meanwhile.
-        if wrapped.keys.len() <= left || wrapped.keys[0].id != newest {
+        // Another node may have done it, or begun a renewal.
+        if sealed > 0 || wrapped.keys.len() == 1 || wrapped.keys[0].id != newest {
             return Ok(());
         }
-        wrapped.keys.truncate(left);
+        wrapped.keys.truncate(1);
         self.store.change_value(before, Some(encode(&wrapped))).await?;
         self.publish().await
+    }
+
+    async fn seal_all_anew(&self) -> Result<usize> {
+        Ok(self.seal_anew::<User>().await?
+            + self.seal_anew::<AccessKey>().await?
+            + self.seal_anew::<super::RemoteTarget>().await?
+            + self.seal_anew::<super::Tier>().await?
+            + self.seal_anew::<super::Site>().await?
+            + self.seal_anew::<super::SealedEntry>().await?
+            + self.seal_settings_anew().await?)
     }
 
     /// Seals what an older key has sealed, and says how many secrets that were.

@@ -221,7 +221,7 @@ fn secrets_are_sealed_for_their_place() {
 
 #[test]
 fn new_root_credentials_keep_the_users_and_leave_nothing_to_the_old_ones() {
-    let world = TestStore::new(7, NOW_MS);
+    let world = TestStore::new(7, NOW_MS).upgraded();
     let with = |wrapping| with(&world, wrapping);
     let old = with(WrappingKeys::new(KEY, Vec::new()));
     let new = with(WrappingKeys::new([8; 32], Vec::new()));
@@ -233,8 +233,7 @@ fn new_root_credentials_keep_the_users_and_leave_nothing_to_the_old_ones() {
         let sealed = old.store.value("user/alice").await.expect("read").expect("there");
         assert_eq!(new.read::<User>("alice").await, Err(Error::Sealed));
         assert_eq!(new.renew_keys().await, Err(Error::Sealed));
-        told.renew_keys().await.expect("it knows both");
-        told.renew_keys().await.expect("there is nothing to do");
+        told.clone().renew_keys_at_start().await;
         let alice = new_again.read::<User>("alice").await.expect("opens").expect("there");
         assert_eq!(alice.secret.reveal(), "alice-secret");
         assert_eq!(old_again.read::<User>("alice").await, Err(Error::Sealed));
@@ -252,19 +251,43 @@ async fn kept_keys(core: &Core) -> Vec<serde_json::Value> {
 }
 
 #[test]
-fn every_start_may_bring_new_root_credentials() {
+fn every_start_may_bring_new_root_credentials_however_short_it_is() {
     let world = TestStore::new(7, NOW_MS).upgraded();
     let start = |number| with(&world, WrappingKeys::new([number; 32], vec![[number - 1; 32]]));
     let starts: Vec<Core> = (1..=50).map(start).collect();
     world.simulation.block_on(&world.runtime, async move {
         set(&starts[0], "alice", Some(user("alice-secret"))).await;
-        for (start, number) in starts.iter().zip(0..).skip(1) {
+        for start in &starts[1..] {
             start.renew_keys().await.expect("it knows both");
-            let ids = kept_keys(start).await.into_iter().map(|key| key["id"].clone());
-            assert_eq!(ids.collect::<Vec<_>>(), [number, number - 1]);
             let alice = start.read::<User>("alice").await.expect("opens").expect("there");
             assert_eq!(alice.secret.reveal(), "alice-secret");
         }
+        starts[49].clone().renew_keys_at_start().await;
+        assert_eq!(kept_keys(&starts[49]).await.len(), 1);
+    });
+}
+
+#[test]
+fn what_is_written_late_with_the_old_key_is_not_lost_to_nodes_that_start_one_after_the_other() {
+    let world = TestStore::new(7, NOW_MS).upgraded();
+    let told = || with(&world, WrappingKeys::new([8; 32], vec![KEY]));
+    let (old, one, other, runtime) = (core(&world), told(), told(), world.runtime.clone());
+    world.simulation.block_on(&world.runtime, async move {
+        set(&old, "alice", Some(user("alice-secret"))).await;
+        let sealed = old.store.value("user/alice").await.expect("read");
+        let later = async {
+            runtime.sleep(Duration::from_secs(5)).await;
+            other.renew_keys_at_start().await;
+        };
+        let slow = async {
+            runtime.sleep(Duration::from_secs(60)).await;
+            let before = old.store.value_to_change("user/alice").await.expect("read");
+            old.store.change_value(before, sealed).await.expect("written");
+        };
+        futures_util::join!(one.clone().renew_keys_at_start(), later, slow);
+        assert_eq!(kept_keys(&one).await.len(), 1);
+        let alice = one.read::<User>("alice").await.expect("opens").expect("there");
+        assert_eq!(alice.secret.reveal(), "alice-secret");
     });
 }
 
@@ -283,7 +306,6 @@ fn a_key_that_drives_could_not_veil_is_renewed_at_the_end_of_the_upgrade() {
             futures_util::join!(one, other, adding, upgrade);
             let keys = kept_keys(&core).await;
             assert!(keys[0]["id"] == newest && keys[0]["is_veiled"] == true, "{keys:?}");
-            assert_eq!(keys.len(), newest + 1, "the old one stays for who is slow to write");
             let alice = core.read::<User>("alice").await.expect("opens").expect("there");
             assert_eq!(alice.secret.reveal(), "alice-secret");
         });

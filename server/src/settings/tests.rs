@@ -62,7 +62,7 @@ fn the_environment_wins() {
 /// Who knows former root credentials reads no secret any more, and none is lost.
 #[test]
 fn secrets_go_on_with_new_root_credentials() {
-    let world = TestStore::new(2, NOW_MS);
+    let world = TestStore::new(2, NOW_MS).upgraded();
     let (store, all) = (world.store.clone(), basis(&[]));
     let by = |first, former| {
         let wrapping = WrappingKeys::new(first, former);
@@ -74,8 +74,7 @@ fn secrets_go_on_with_new_root_credentials() {
     let (new, old_again) = (by([8; 32], Vec::new()), by([7; 32], Vec::new()));
     world.simulation.block_on(&world.runtime, async move {
         old.0.set("identity_ldap lookup_bind_password=word").await.expect("possible");
-        told.1.renew_keys().await.expect("it knows both");
-        told.1.renew_keys().await.expect("there is nothing to do");
+        told.1.clone().renew_keys_at_start().await;
         let password = |stored: &Stored| {
             stored.get("identity_ldap", "lookup_bind_password").map(str::to_owned)
         };
