@@ -18,11 +18,14 @@ impl Stored {
         let mut says_something = lines(text).any(leaves_off);
         for line in lines(text).filter(|line| !leaves_off(line)) {
             let (section, rest) = named(line)?;
-            // As with MinIO, a target of events is on unless the line says otherwise; so is a webhook that is new.
-            if is_of_events(&section) || stored.lacks_endpoint(&section) {
+            // As with MinIO, a target of events is on unless the line says otherwise; so is a webhook that gets its endpoint.
+            let pairs = pairs(rest)?;
+            let has_endpoint =
+                pairs.iter().any(|(key, value)| key == "endpoint" && !value.is_empty());
+            if is_of_events(&section) || (has_endpoint && stored.lacks_endpoint(&section)) {
                 stored.unset(&section, "enable");
             }
-            for (key, value) in pairs(rest)? {
+            for (key, value) in pairs {
                 stored.add(&section, &key, value)?;
                 says_something = true;
             }
@@ -40,8 +43,10 @@ impl Stored {
                     stored.add(&section, &key, value)?;
                 }
             }
-            // It was off for want of an endpoint, which the environment may have here.
-            if stored.lacks_endpoint(&section) {
+            // It was off for want of an endpoint, which the environment may have here; unless it had one there.
+            let variable = endpoint(&section).map(|endpoint| section.variable(endpoint));
+            let had_one = variable.is_some_and(|variable| text.contains(&format!("{variable}=")));
+            if stored.lacks_endpoint(&section) && !had_one {
                 stored.unset(&section, "enable");
             }
         }
@@ -305,6 +310,11 @@ mod tests {
         let environment = Environment::of(&[("MINIO_AUDIT_WEBHOOK_ENDPOINT", "http://a")]);
         let told = Stored::default().lines("audit_webhook", &environment).unwrap();
         assert!(told.contains("enable=on"), "{told}");
+        let off =
+            Stored::default().with("audit_webhook enable=off\naudit_webhook batch_size=2").unwrap();
+        let told = off.lines("audit_webhook", &environment).unwrap();
+        let imported = Stored::default().with_exported(&told).unwrap();
+        assert_eq!(imported.get("audit_webhook", "enable"), Some("off"), "{told}");
     }
 
     #[test]
