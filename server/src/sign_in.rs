@@ -1,7 +1,7 @@
 //! People whom the store does not know, but a provider of identities does: who the providers are, and who has come
 //! from one of them.
 //!
-//! Nothing is kept of a [`Guest`]: its session token says who it is, and `identity` decides what it may do, each time
+//! A [`Guest`] is no user: its session token says who it is, and `identity` decides what it may do, each time
 //! anew, by the providers that are switched on.
 
 pub mod ldap;

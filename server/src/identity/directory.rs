@@ -47,7 +47,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         let keys = keys
             .iter()
             .filter_map(|(name, key)| Some((key.guest.as_ref()?, Some((name, key.enabled)))));
-        for (was, key) in keys.chain(visitors.iter().map(|guest| (guest, None))) {
+        for (was, key) in visitors.iter().map(|guest| (guest, None)).chain(keys) {
             let Source::Ldap { user, .. } = &was.source else { continue };
             if providers.standing(was).is_none() {
                 continue;

@@ -17,11 +17,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::subject::{Owner, parse};
+use super::visitors::UNNOTED_SECONDS;
 use super::{
     ACCESS_KEY_CHARACTERS, Error, Identities, Result, SECRET_CHARACTERS, Secret, Session, Subject,
     User, random_text,
 };
-use crate::sign_in::Guest;
+use crate::sign_in::{Guest, Source};
 
 /// Longer ones are not looked at, in bytes.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
@@ -48,6 +49,9 @@ struct Claims {
     /// Who the parent is, where a provider knows it and not the store: [`pack`]ed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     guest: Option<String>,
+    /// Of a guest from a directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    visit: Option<String>,
     /// Of the parent's credentials, where these have one.
     #[serde(default, rename = "root", skip_serializing_if = "Option::is_none")]
     mark: Option<String>,
@@ -71,16 +75,19 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
     ) -> Result<Temporary> {
         let keys = self.keys().await?;
         let now_ms = self.store.runtime().wall().0;
-        let exp = now_ms / 1000 + lasting.as_secs();
+        let mut exp = now_ms / 1000 + lasting.as_secs();
         let access_key = random_text(ACCESS_KEY_CHARACTERS);
         let (parent, guest) = match holder {
             Holder::User(name) => (name.to_owned(), None),
             Holder::Guest(guest) => (guest.name.clone(), Some(pack(guest))),
         };
         let mark = self.mark_of(&parent, &keys).filter(|_| guest.is_none());
-        if let Holder::Guest(guest) = holder {
-            self.note_visitor(guest, (now_ms, exp * 1000)).await;
-        } else {
+        let mut visit = None;
+        if let Holder::Guest(guest @ Guest { source: Source::Ldap { .. }, .. }) = holder {
+            visit = self.note_visit(guest, exp * 1000).await;
+            exp = if visit.is_some() { exp } else { exp.min(now_ms / 1000 + UNNOTED_SECONDS) };
+        }
+        if guest.is_none() {
             let session = Session {
                 access_key: access_key.clone(),
                 expires_ms: exp * 1000,
@@ -98,6 +105,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             iat_ms: now_ms,
             policy: policy.map(|policy| BASE64.encode(policy)),
             guest,
+            visit,
             mark,
         };
         let header = json!({"alg": "HS512", "typ": "JWT", "kid": keys.newest()}).to_string();
@@ -124,12 +132,13 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             return Ok(None);
         }
         let Some(secret) = secret(&keys, key, access_key) else { return Ok(None) };
-        let owner = match &claims.guest {
-            Some(guest) => match self.as_last_known(unpack(guest)?, claims.iat_ms).await? {
+        let owner = match (&claims.guest, &claims.visit) {
+            (Some(guest), None) => self.guest(&unpack(guest)?).await?,
+            (Some(guest), Some(visit)) => match self.visitor(&unpack(guest)?, visit).await? {
                 Some(guest) => self.guest(&guest).await?,
                 None => None,
             },
-            None => self.holder(&claims.parent, claims.mark.as_deref(), claims.iat_ms).await?,
+            (None, _) => self.holder(&claims.parent, claims.mark.as_deref(), claims.iat_ms).await?,
         };
         let Some(owner) = owner else { return Ok(None) };
         let bounds = match &claims.policy {

@@ -1,32 +1,34 @@
-//! People of a directory who have temporary credentials. A token says who somebody was when it signed in; this is what the
-//! directory has said of it since ([`super::directory`]), and counts in its place.
+//! People of a directory who have temporary credentials. A token names a visit, and goes by what the directory has said
+//! last of that visitor ([`super::directory`]).
 //!
-//! Invariant: a visitor is kept for as long as any token that was noted here may be good.
+//! Invariant: a token whose visit is not on the drives has ended. So whatever is lost here lets nobody in.
 
 use std::convert::Infallible;
 use std::pin::pin;
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use super::sessions::PATIENCE;
-use super::{Identities, Kept, Result, Unchanged};
+use super::{Identities, Kept, Result, Unchanged, random_text};
 use crate::sign_in::{Guest, Source};
 
-/// Clocks of nodes are not that far apart.
-const GRACE_MS: u64 = 3_600_000;
+/// How long a token is good at most whose visit could not be noted, and which follows nothing: the least that may be asked for.
+pub(super) const UNNOTED_SECONDS: u64 = 900;
+/// A visitor is kept for so much longer than its last token. Sign-ins that follow each other write nothing then.
+const SPARE_MS: u64 = 6 * 3_600_000;
+const VISIT_CHARACTERS: usize = 20;
 
-/// By its distinguished name.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Visitor {
-    pub(super) guest: Guest,
-    /// When the directory said so: tokens that are no newer go by it.
-    known_ms: u64,
-    /// When it was last found to have left: tokens that are no newer have ended.
-    left_ms: u64,
-    /// When its last token expires.
+struct Visitor {
+    guest: Guest,
+    /// Random. Who has left and comes back is on another one.
+    visit: String,
     until_ms: u64,
 }
 
@@ -34,74 +36,72 @@ impl Kept for Visitor {
     const FOLDER: &'static str = "visitor/";
 }
 
-impl Visitor {
-    fn is_over(&self, now_ms: u64) -> bool {
-        self.until_ms.saturating_add(GRACE_MS) < now_ms
-    }
+/// One for each name by which somebody signs in at a directory: policies may ask for that.
+fn name_of(guest: &Guest) -> Option<String> {
+    let Source::Ldap { directory, user, .. } = &guest.source else { return None };
+    let who = serde_json::to_vec(&[directory, &guest.name, user]).expect("texts");
+    Some(BASE64.encode(Sha256::digest(who)))
 }
 
 impl<M: Mailbox, R: Runtime> Identities<M, R> {
-    /// It gets a token that is `good` from and until then. People sign in also while nothing can be written.
-    pub(super) async fn note_visitor(&self, guest: &Guest, good: (u64, u64)) {
-        let Source::Ldap { .. } = guest.source else { return };
-        let noting = async {
-            let mut has_changed = false;
-            self.change_visitor(&guest.name, |before| {
-                has_changed = before.as_ref().is_some_and(|before| before.guest != *guest);
-                let (known_ms, left_ms, until_ms) =
-                    before.map_or((0, 0, 0), |it| (it.known_ms, it.left_ms, it.until_ms));
-                let (known_ms, until_ms) = (known_ms.max(good.0), until_ms.max(good.1));
-                Some(Visitor { guest: guest.clone(), known_ms, left_ms, until_ms })
-            })
-            .await?;
-            if has_changed { self.publish().await } else { Ok(()) }
-        };
+    /// The visit of somebody of a directory who gets a token that `expires_ms`. `None` where that cannot be noted: people
+    /// sign in also while nothing can be written.
+    pub(super) async fn note_visit(&self, guest: &Guest, expires_ms: u64) -> Option<String> {
+        let (mut visit, mut has_changed) = (random_text(VISIT_CHARACTERS), false);
+        let (name, new) = (name_of(guest)?, visit.clone());
+        let noting = self.change(&name, |before: Option<Visitor>| {
+            visit.clone_from(before.as_ref().map_or(&new, |before| &before.visit));
+            has_changed = before.as_ref().is_some_and(|before| before.guest != *guest);
+            let until_ms = before.map_or(0, |before| before.until_ms);
+            if until_ms >= expires_ms && !has_changed {
+                return Err(());
+            }
+            let until_ms = until_ms.max(expires_ms + SPARE_MS);
+            Ok(Some(Visitor { guest: guest.clone(), visit: visit.clone(), until_ms }))
+        });
         let late = self.store.runtime().sleep(PATIENCE);
-        if !matches!(select(pin!(noting), pin!(late)).await, Either::Left((Ok(()), _))) {
+        let is_noted = matches!(
+            select(pin!(noting), pin!(late)).await,
+            Either::Left((Ok(()) | Err(Unchanged::Refused(())), _))
+        );
+        if !is_noted {
             tracing::warn!(
                 owner = guest.name,
-                "temporary credentials were given out while drives were slow or missing, and may not follow the directory"
+                "a sign-in could not be written to the drives: its credentials are good for {UNNOTED_SECONDS} s only"
             );
+        } else if has_changed && let Err(error) = self.publish().await {
+            tracing::debug!(%error, "earlier sessions go by the new groups within a minute");
         }
+        is_noted.then_some(visit)
     }
 
-    /// Who the `guest` of a token that was made then is by now; `None` where it has left.
-    pub(super) async fn as_last_known(&self, guest: Guest, made_ms: u64) -> Result<Option<Guest>> {
-        let Source::Ldap { .. } = guest.source else { return Ok(Some(guest)) };
-        let Some(visitor) = self.read::<Visitor>(&guest.name).await? else {
-            return Ok(Some(guest));
-        };
-        if made_ms <= visitor.left_ms || self.providers().await?.standing(&guest).is_none() {
-            return Ok(None);
-        }
-        Ok(Some(if made_ms <= visitor.known_ms { visitor.guest } else { guest }))
+    /// Who the `guest` of that visit is by now; `None` where the visit is over.
+    pub(super) async fn visitor(&self, guest: &Guest, visit: &str) -> Result<Option<Guest>> {
+        let Some(name) = name_of(guest) else { return Ok(None) };
+        let visitor = self.read::<Visitor>(&name).await?;
+        Ok(visitor.filter(|visitor| visitor.visit == visit).map(|visitor| visitor.guest))
     }
 
-    /// Those with a token that may be good. Whoever's have all expired is forgotten.
+    /// Those with a token that may be good. The others are forgotten.
     pub(super) async fn visitors(&self) -> Result<Vec<Guest>> {
         let (now_ms, mut present) = (self.store.runtime().wall().0, Vec::new());
+        let stays = |visitor: &Visitor| visitor.until_ms >= now_ms;
         for (name, visitor) in self.list::<Visitor>().await? {
-            if visitor.is_over(now_ms) {
-                self.change_visitor(&name, |one| one.filter(|one| !one.is_over(now_ms))).await?;
-            } else if visitor.left_ms < visitor.known_ms {
-                present.push(visitor.guest);
+            match stays(&visitor) {
+                true => present.push(visitor.guest),
+                false => self.change_visitor(&name, |one| Some(one).filter(stays)).await?,
             }
         }
         Ok(present)
     }
 
-    /// Unless it has signed in as another one since it `was` that guest.
+    /// Unless it has signed in with other groups since it `was` that guest.
     pub(super) async fn let_visitor_follow(&self, was: &Guest, now: Option<&Guest>) -> Result<()> {
-        let now_ms = self.store.runtime().wall().0;
-        let follow = |visitor: Visitor| {
-            let known_ms = visitor.known_ms.max(now_ms);
-            match now {
-                _ if visitor.guest != *was => visitor,
-                Some(now) => Visitor { guest: now.clone(), known_ms, ..visitor },
-                None => Visitor { known_ms, left_ms: known_ms, ..visitor },
-            }
+        let follow = |visitor: Visitor| match visitor.guest == *was {
+            true => now.map(|now| Visitor { guest: now.clone(), ..visitor }),
+            false => Some(visitor),
         };
-        self.change_visitor(&was.name, |visitor| visitor.map(follow)).await?;
+        self.change_visitor(&name_of(was).expect("it is of a directory"), follow).await?;
         if now.is_none() {
             tracing::info!(
                 owner = was.name,
@@ -114,9 +114,9 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
     async fn change_visitor(
         &self,
         name: &str,
-        mut change: impl FnMut(Option<Visitor>) -> Option<Visitor>,
+        change: impl Fn(Visitor) -> Option<Visitor>,
     ) -> Result<()> {
-        match self.change::<_, Infallible>(name, |visitor| Ok(change(visitor))).await {
+        match self.change::<_, Infallible>(name, |visitor| Ok(visitor.and_then(&change))).await {
             Ok(()) => Ok(()),
             Err(Unchanged::Failed(error)) => Err(error),
             Err(Unchanged::Refused(never)) => match never {},

@@ -226,12 +226,8 @@ fn read_by_key(world: &World) -> String {
 fn let_a_round_pass(world: &World) {
     world.simulation.run_for(Duration::from_secs(610));
     // Requests are signed for that time.
-    set_clock(world, 0);
-}
-
-fn set_clock(world: &World, ahead_ms: i64) {
     let now_ms = WALL_START_MS + (world.runtime.now().0 / 1_000_000) as i64;
-    world.runtime.set_wall(WallSkew { offset_ms: NOW_MS as i64 + ahead_ms - now_ms, drift_ppm: 0 });
+    world.runtime.set_wall(WallSkew { offset_ms: NOW_MS as i64 - now_ms, drift_ppm: 0 });
 }
 
 #[test]
@@ -272,7 +268,6 @@ fn sessions_follow_the_directory_and_end_with_their_owner() {
 
     // Whoever has her name later gets sessions of its own, and not hers back.
     world.directory.set(vec![ann, staff(her)]);
-    set_clock(&world, 650_000);
     assert!(sign_in().reads(&world, "key") && has_ended(&first));
     let kept = || {
         let store = world.store.clone();
@@ -281,8 +276,25 @@ fn sessions_follow_the_directory_and_end_with_their_owner() {
     };
     world.simulation.run_for(Duration::from_secs(3600));
     assert_eq!(kept(), 1);
-    world.simulation.run_for(Duration::from_secs(2 * 3600));
+    world.simulation.run_for(Duration::from_secs(7 * 3600));
     assert_eq!(kept(), 0, "all have expired");
+}
+
+#[test]
+fn a_session_that_cannot_be_followed_is_short() {
+    let (world, _) = begin();
+    with_directory(&world);
+    attach(&world, ("user", "ann"), "readonly").is_done();
+    attach(&world, ("user", "ben"), "readonly").is_done();
+    let expiry = |user, word| sign_in_by(&world, user, word).element("Expiration").to_owned();
+    let usual = expiry("ann", "ann's word");
+    (0..2).for_each(|drive| world.lose(drive));
+    let minutes = |time: &str| {
+        time[11..13].parse::<i64>().unwrap() * 60 + time[14..16].parse::<i64>().unwrap()
+    };
+    let shorter = |time: String| (minutes(&usual) - minutes(&time)).rem_euclid(24 * 60);
+    assert_eq!(shorter(expiry("ann", "ann's word")), 0, "her visit is noted already");
+    assert_eq!(shorter(expiry("ben", "ben's word")), 45);
 }
 
 #[test]
