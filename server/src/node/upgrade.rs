@@ -41,7 +41,7 @@ pub async fn finish<M: Mailbox, R: Runtime>(
         store.muster(set).await;
     }
     refuse_earlier_releases(&store, &reach);
-    tracing::info!(set = set.0, "all nodes are upgraded; the first release is refused");
+    tracing::info!(set = set.0, "all nodes are upgraded; earlier releases are refused");
 }
 
 /// Has this node refuse nodes that know no generations, if a set has one.
