@@ -50,6 +50,7 @@ pub(super) fn run(options: &Options, folder: &Path) -> Result<Verdict> {
         ("a call that asks no drive", Request::new("GET", "minio", "admin/v3/tier")),
         ("a GET", Request::new("GET", "bucket", "key")),
     ] {
+        sites.iter().try_for_each(Site::put_object)?;
         println!("CPU for {name}, the median of {rounds} rounds");
         compare(&sites, &request, rounds)?;
     }
@@ -80,12 +81,18 @@ impl Site {
             ask(&mut root, &Request::new("PUT", "minio", "admin/v3/import-iam").body(&archive))
         })?;
         println!("{users} users, each with an access key; taken in {taken}");
-        // Only now: a long import would push the object out of memory on one server and not on the other.
         ask(&mut root, &Request::new("PUT", "bucket", ""))?;
-        ask(&mut root, &Request::new("PUT", "bucket", "key").body(b"data"))?;
-        let first = measure(&server, || read_by(&launch, users.min(REQUESTS)))?;
+        let site = Self { users, launch, server, signers };
+        site.put_object()?;
+        let first = measure(&site.server, || read_by(&site.launch, users.min(REQUESTS)))?;
         println!("  {first} for the first requests of {} users", users.min(REQUESTS));
-        Ok(Self { users, launch, server, signers })
+        Ok(site)
+    }
+
+    /// Anew for each measurement: the checkpoint that follows a long import would push it out of memory on one server and
+    /// not on the other.
+    fn put_object(&self) -> Result<()> {
+        ask(&mut self.launch.client(READY), &Request::new("PUT", "bucket", "key").body(b"data"))
     }
 
     /// Microseconds of a request by each signer. They use the same connections, and so the same cores.
