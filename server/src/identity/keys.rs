@@ -2,9 +2,9 @@
 //! has: one that is derived from the root credentials, or the operator's own (`MINIO_KMS_SECRET_KEY`).
 //!
 //! Where a node starts with other credentials, and is told the former ones, a new key is made, every secret is sealed
-//! anew, and the old key is forgotten a while later ([`Identities::renew_keys_at_start`]): the former credentials open nothing that is kept. Nor
-//! anything that is left over on a drive: secrets that were superseded stay there, but the keys as they were wrapped before
-//! do not ([`basalt_engine::veil`]).
+//! anew, and the old key is forgotten a while later ([`Identities::renew_keys_at_start`]). The former credentials open
+//! nothing that is kept, nor anything that is left over on a drive: secrets that were superseded stay there, but the keys as
+//! they were wrapped before do not ([`basalt_engine::veil`]).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -176,6 +176,12 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         if is_due {
             // With no room for one more they are only wrapped anew: none may go before all is sealed with the newest.
             let has_room = kept.keys.len() < KEYS_MAX;
+            if !has_room {
+                tracing::warn!(
+                    "credentials have changed {KEYS_MAX} times in short succession, and secrets keep their key; leave the nodes \
+                     running for ten minutes, then change them once more"
+                );
+            }
             let new = has_room.then(|| self.make(keys.newest().wrapping_add(1)));
             let mut renewed = Vec::from_iter(new);
             for old in kept.keys {

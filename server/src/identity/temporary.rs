@@ -1,4 +1,4 @@
-//! Credentials that end by themselves. Nothing has to be kept of them: the session token says whose they are and until
+//! Credentials that end by themselves. No core has to know them: the session token says whose they are and until
 //! when, and is signed with the deployment's own key; the secret follows from that key and the access key. They end
 //! with their user, or when its tokens are revoked; those of a guest end with its provider or when it leaves its directory
 //! ([`super::visitors`]), those of root and of a file's users with their credentials, and all when the key is renewed.

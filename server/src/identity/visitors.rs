@@ -97,6 +97,8 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
 
     /// Unless it has signed in with other groups since it `was` that guest.
     pub(super) async fn let_visitor_follow(&self, was: &Guest, now: Option<&Guest>) -> Result<()> {
+        // Under another name the next round would not find it.
+        let now = now.filter(|now| name_of(now) == name_of(was));
         let follow = |visitor: Visitor| match visitor.guest == *was {
             true => now.map(|now| Visitor { guest: now.clone(), ..visitor }),
             false => Some(visitor),

@@ -281,6 +281,22 @@ fn sessions_follow_the_directory_and_end_with_their_owner() {
 }
 
 #[test]
+fn a_session_ends_with_its_owner_though_her_name_was_spelled_anew() {
+    let (world, _) = begin();
+    with_directory(&world);
+    attach(&world, ("user", "ann"), "readonly").is_done();
+    world.runtime.spawn(world.server().clone().follow_directory_forever(async || true));
+    let session = Session::of(&sign_in_by(&world, "ann", "ann's word"));
+    assert!(session.reads(&world, "key"));
+    let staff = ("cn=staff,ou=groups,dc=test", "", Vec::new());
+    for (dn, uid) in [("uid=ann,ou=people,dc=test", "Ann"), ("uid=ben,ou=people,dc=test", "ben")] {
+        world.directory.set(vec![(dn, "", vec![("uid", uid)]), staff.clone()]);
+        let_a_round_pass(&world);
+    }
+    assert_ne!(session.ask(&world, "GET", "/bucket/key").0, 200);
+}
+
+#[test]
 fn a_session_that_cannot_be_followed_is_short() {
     let (world, _) = begin();
     with_directory(&world);
