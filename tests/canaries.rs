@@ -4,10 +4,12 @@
 
 #![expect(clippy::print_stdout, reason = "what was found is the result of these tests")]
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
+use std::sync::Once;
 use std::time::Duration;
 
 use basalt_engine::Error;
@@ -63,16 +65,11 @@ fn without_generations(adjust: Adjust) -> impl Fn(&mut Options) + Copy {
 }
 
 fn find_failure(name: &str, mistaken: impl Fn(u64) -> Ran, right: impl Fn(u64) -> Ran) {
-    let hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {}));
-    let failure =
-        |run: &dyn Fn(u64) -> Ran, seed| catch_unwind(AssertUnwindSafe(|| run(seed))).err();
     let last = FOUND_LAST.iter().find(|(known, _)| *known == name).map(|(_, seed)| *seed);
     let found = last.into_iter().chain(0..SEEDS).find_map(|seed| {
-        let noticed = failure(&mistaken, seed)?;
-        failure(&right, seed).is_none().then_some((seed, noticed))
+        let noticed = panic_of(|| mistaken(seed))?;
+        panic_of(|| right(seed)).is_none().then_some((seed, noticed))
     });
-    std::panic::set_hook(hook);
     let Some((seed, noticed)) = found else { panic!("{name}: not found in {SEEDS} seeds") };
     let noticed = match noticed.downcast_ref::<String>() {
         Some(text) => text,
@@ -80,6 +77,24 @@ fn find_failure(name: &str, mistaken: impl Fn(u64) -> Ran, right: impl Fn(u64) -
     };
     let noticed = noticed.lines().next().unwrap_or_default();
     println!("{name}: found by seed {seed}: {noticed}");
+}
+
+/// Such a panic is hoped for, and not printed. Those of other threads are: the hook is one for all tests.
+fn panic_of(run: impl FnOnce() -> Ran) -> Option<Box<dyn Any + Send>> {
+    thread_local!(static IS_HOPED_FOR: Cell<bool> = const { Cell::new(false) });
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            if !IS_HOPED_FOR.get() {
+                print(panic);
+            }
+        }));
+    });
+    IS_HOPED_FOR.set(true);
+    let panic = catch_unwind(AssertUnwindSafe(run)).err();
+    IS_HOPED_FOR.set(false);
+    panic
 }
 
 fn nothing() -> Option<Rc<dyn Tamper>> {
