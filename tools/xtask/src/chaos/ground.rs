@@ -27,6 +27,8 @@ const MARK: &str = "XTASK_APART";
 const LIMIT: Duration = Duration::from_secs(10);
 const RUN_LIMIT: Duration = Duration::from_secs(24 * 3600);
 const BRIDGE: &str = "nodes";
+/// Without one of its own it has that of a port, and changes it when a former network ends at last.
+const BRIDGE_HARDWARE: &str = "02:00:00:00:00:fe";
 const PORT: u16 = 9000;
 /// More than any layout has.
 const NODES_MAX: usize = 16;
@@ -101,7 +103,7 @@ impl Ground {
             return Ok(Self::Loopback(free_addresses(nodes)?));
         }
         if !exists(BRIDGE)? {
-            ip(&["link", "add", BRIDGE, "type", "bridge"])?;
+            ip(&["link", "add", BRIDGE, "address", BRIDGE_HARDWARE, "type", "bridge"])?;
             ip(&["address", "add", "10.77.0.254/24", "dev", BRIDGE])?;
             ip(&["link", "set", BRIDGE, "up"])?;
         }
@@ -180,9 +182,10 @@ impl Network {
         network.await_own()?;
         let (port, keeper) = (format!("node{}", node + 1), network.keeper.id().to_string());
         let hardware = hardware_address(node, 0);
-        // Of a former network of this name, whose end may still be under way.
+        // Of a former network of this name, whose end may be under way, and come at any moment.
+        let deleted = ip(&["link", "delete", &port]);
         if exists(&port)? {
-            ip(&["link", "delete", &port])?;
+            deleted?;
         }
         ip(&[
             "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &keeper,
