@@ -14,6 +14,7 @@ mod hang;
 mod kill;
 mod layouts;
 mod load;
+mod logs;
 mod mounts;
 mod neighbours;
 mod quorum;
@@ -183,6 +184,9 @@ fn in_folder(options: &Options, run: impl FnOnce(&Path) -> Verdict) -> Result<Ve
         .context("a scratch folder")?;
     folder.disable_cleanup(options.keep);
     let verdict = run(folder.path());
+    if verdict.failed > 0 {
+        logs::tell_complaints(folder.path());
+    }
     if options.keep && verdict.failed == 0 {
         folder.disable_cleanup(false);
     } else if options.keep {

@@ -5,6 +5,8 @@
 //! points and minutes that they print are what a reader wants to see; each target of
 //! `basalt-tests` is found by asking cargo, so that a new one cannot be forgotten.
 
+mod blame;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -12,6 +14,7 @@ use clap::Args;
 
 use crate::command;
 use crate::verdict::Verdict;
+use blame::Blame;
 
 /// The tests that stand above the crates: model, simulation, crash.
 const SYSTEM_TESTS: &str = "basalt-tests";
@@ -45,6 +48,7 @@ struct Done {
     name: String,
     verdict: Verdict,
     took: Duration,
+    blame: Blame,
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
@@ -53,7 +57,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let done: Vec<Done> = steps.iter().map(run_step).collect();
     println!("\n{:<24} {:>8} {:>8} {:>8}", "step", "seconds", "passed", "failed");
     let mut verdict = Verdict::default();
-    for Done { name, verdict: counts, took } in &done {
+    for Done { name, verdict: counts, took, .. } in &done {
         println!(
             "{name:<24} {:>8.1} {:>8} {:>8}",
             took.as_secs_f64(),
@@ -63,6 +67,10 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         verdict += *counts;
     }
     println!("{:<24} {:>8.1}", "all", start.elapsed().as_secs_f64());
+    for Done { name, blame, .. } in done.iter().filter(|done| done.verdict.failed > 0) {
+        println!("\n{name} failed; alone it is run by: cargo xtask ci --only {name}");
+        blame.lines().for_each(|line| println!("{line}"));
+    }
     println!("{verdict}");
     Ok(verdict)
 }
@@ -140,15 +148,17 @@ fn choose(steps: Vec<Step>, only: &[String]) -> Result<Vec<Step>> {
 fn run_step(step: &Step) -> Done {
     println!("\n== {}: cargo {}", step.name, step.arguments.join(" "));
     let start = Instant::now();
-    let verdict = execute(step).unwrap_or_else(|error| {
+    let mut blame = Blame::default();
+    let verdict = execute(step, &mut blame).unwrap_or_else(|error| {
         println!("{}: {error:#}", step.name);
+        blame.add(format!("{error:#}"));
         Verdict::of(false)
     });
-    Done { name: step.name.clone(), verdict, took: start.elapsed() }
+    Done { name: step.name.clone(), verdict, took: start.elapsed(), blame }
 }
 
 /// Counts what the step says it passed and failed; one that says nothing counts as a whole.
-fn execute(step: &Step) -> Result<Verdict> {
+fn execute(step: &Step, blame: &mut Blame) -> Result<Verdict> {
     if step.name == "unused" {
         install_machete()?;
     }
@@ -156,6 +166,7 @@ fn execute(step: &Step) -> Result<Verdict> {
     let mut command = command::cargo();
     let status = command::lines(command.args(&step.arguments), LIMIT, |line| {
         println!("{line}");
+        blame.read(line);
         if let Some(counts) = Verdict::parse(line) {
             counted += counts;
         }
