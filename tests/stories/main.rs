@@ -1,6 +1,7 @@
 //! Stories in the simulated world: what happens is written down, and not drawn from a seed. They are one program, since
 //! each program compiles the store anew.
 
+mod away;
 mod busy;
 mod lasting;
 mod late;

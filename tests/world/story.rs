@@ -32,6 +32,8 @@ const PARTS_IN_FLIGHT: usize = 16;
 pub struct Setting {
     pub nodes: usize,
     pub cores: usize,
+    /// Nodes talk by the product's frames, and not by the model of its links.
+    pub frames: bool,
     pub drives: usize,
     pub parity: u8,
     /// Segments that a drive has room for.
@@ -49,6 +51,7 @@ impl Default for Setting {
         Self {
             nodes: 1,
             cores: 1,
+            frames: false,
             drives: 4,
             parity: 2,
             segments: 100,
@@ -102,7 +105,7 @@ pub fn tell<T: 'static>(
         wires,
         skews: Rc::new(vec![WallSkew::default(); nodes]),
         quorums: Quorums::of,
-        frames: false,
+        frames: setting.frames,
         mends: true,
         purge_pause: setting.purge_pause,
         lost_after: setting.lost_after,

@@ -5,11 +5,13 @@
 //! [`WINDOWS_BEHIND`] that slow drives lack.
 //!
 //! Once as many shards are safe as an acknowledgement asks for, the others are not waited for: they are
-//! written on in the background, and sealed when they are whole.
+//! written on in the background, and sealed when they are whole. Where too few drives were reached, each step is asked
+//! for once more, and insists.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use basalt_engine::Error as DriveError;
 use basalt_engine::buffer::SharedBuffer;
 use basalt_engine::checksum;
 use basalt_engine::record::Layout;
@@ -49,9 +51,26 @@ pub(in crate::object) struct Window {
     pub body_end: u64,
 }
 
+/// What drives are asked for, with every shard's bytes. A drive that gets it twice does no harm by that.
+enum Step {
+    Small(Vec<Bytes>),
+    Open,
+    Write { run: u64, shards: Vec<SharedBuffer> },
+    Seal,
+}
+
+/// A step on its way.
+struct Sent {
+    step: Step,
+    asked: Asked,
+    /// The drives that were just left behind because they were unavailable.
+    unreached: DriveSet,
+    has_insisted: bool,
+}
+
 /// A window that drives are writing.
 struct InFlight {
-    asked: Asked,
+    sent: Sent,
     body_end: u64,
     /// Held until the window's memory is free.
     room: Permit,
@@ -99,31 +118,16 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
     }
 
     pub(in crate::object) async fn write_small(&mut self, shards: Vec<Bytes>) -> Result<()> {
-        let (payload, operation) = (self.layout.payload, self.operation);
-        let mut shards = shards.into_iter().enumerate();
-        let asked = self.send(self.alive, |this| {
-            let (index, bytes) = shards.next().expect("one for each shard");
-            let checksum =
-                checksum::small_shard(payload, checksum_shard(this.layout, index), &bytes);
-            let shard = SmallShard { checksum, bytes };
-            Request::StageSmall { payload, key: this.key.clone(), operation, shard }
-        });
-        self.gather_durable(asked).await
+        let sent = self.send(self.alive, Step::Small(shards));
+        self.gather_durable(sent).await
     }
 
     pub(in crate::object) async fn open(&mut self) -> Result<()> {
-        let (payload, operation) = (self.layout.payload, self.operation);
-        let length_blocks = self.layout.shard_blocks().0;
-        let mut asked = self.send(self.alive, |this| Request::StageOpen {
-            payload,
-            key: this.key.clone(),
-            operation,
-            length_blocks,
-        });
-        let opened = self.gather(&mut asked).await;
+        let mut sent = self.send(self.alive, Step::Open);
+        let opened = self.gather(&mut sent).await;
         self.require(opened)?;
         // Nothing can be written to a drive that has not made room.
-        self.leave_behind(asked.sent, asked).await;
+        self.leave_behind(sent.asked.sent, sent).await;
         self.require(self.alive)
     }
 
@@ -163,12 +167,13 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
     /// Gives out the window's room, unless a drive is behind with it.
     async fn await_oldest(&mut self) -> Result<Option<Permit>> {
         let mut oldest = self.in_flight.pop_front().expect("the caller has looked");
-        let written = self.gather(&mut oldest.asked).await;
-        let room = if !oldest.asked.open.is_empty() && self.suffices(written) {
+        let written = self.gather(&mut oldest.sent).await;
+        let late = oldest.sent.asked.open;
+        let room = if !late.is_empty() && self.suffices(written) {
             self.behind.push_back(oldest);
             None
         } else {
-            self.alive -= oldest.asked.open;
+            self.alive -= late;
             Some(oldest.room)
         };
         if self.behind.len() > WINDOWS_BEHIND {
@@ -183,15 +188,9 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         window: Window,
         hash: &mut BodyHash,
     ) -> Result<()> {
-        let payload = self.layout.payload;
-        let run = window.run;
-        let mut buffers = window.shards.into_iter();
-        let asked = self.send(self.alive, |_| {
-            let buffer = buffers.next().expect("one for each shard");
-            Request::StageWrite { payload, run, buffer }
-        });
-        let (body_end, room) = (window.body_end, window.room);
-        self.in_flight.push_back(InFlight { asked, body_end, room });
+        let Window { run, shards, room, body_end } = window;
+        let sent = self.send(self.alive, Step::Write { run, shards });
+        self.in_flight.push_back(InFlight { sent, body_end, room });
         if body_end < self.layout.bytes {
             hash.go_elsewhere_if_alone(self.store.runtime()).await;
         }
@@ -209,98 +208,145 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
             room.extend(self.await_oldest().await?);
         }
         let late = self.catch_up().await;
-        let payload = self.layout.payload;
-        let asked = self.send(self.alive - late, |_| Request::StageSeal { payload });
+        let sent = self.send(self.alive - late, Step::Seal);
         if !late.is_empty() {
             // Their room is not kept for them: of each window, little more than the runs of late drives is left once it
             // is hashed, and of these no drive may have many.
             let (behind, more): (_, Vec<_>) =
-                self.behind.drain(..).map(|window| (window.asked, window.room)).unzip();
+                self.behind.drain(..).map(|window| (window.sent.asked, window.room)).unzip();
             room.extend(more);
-            let sealing = seal_late(self.store.clone(), self.set, payload, behind, late);
+            let sealing =
+                seal_late(self.store.clone(), self.set, self.layout.payload, behind, late);
             self.store.runtime().spawn(sealing);
         }
-        self.gather_durable(asked).await.map(|()| room)
+        self.gather_durable(sent).await.map(|()| room)
     }
 
     /// Takes what has come meanwhile of the drives that were behind, and waits for more where the others are too
     /// few. Answers who still is.
     async fn catch_up(&mut self) -> DriveSet {
         let start = self.store.runtime().now();
-        for window in 0..self.behind.len() {
+        for _ in 0..self.behind.len() {
+            let mut window = self.behind.pop_front().expect("they were counted");
             loop {
-                let until = start.plus(self.grace(self.alive - self.late()));
-                let asked = &mut self.behind[window].asked;
-                let Some((drive, reply)) = self.store.next_answer(asked, until).await else {
+                let others = self.alive - self.late() - window.sent.asked.open;
+                let until = start.plus(self.grace(others));
+                if self.next(&mut window.sent, others, until).await.is_none() {
                     break;
-                };
-                self.take(drive, &reply);
+                }
             }
+            self.behind.push_back(window);
         }
         self.late()
     }
 
     /// The drives that lack a window.
     fn late(&self) -> DriveSet {
-        let open = |late, window: &InFlight| late | window.asked.open;
+        let open = |late, window: &InFlight| late | window.sent.asked.open;
         self.alive & self.behind.iter().fold(DriveSet::EMPTY, open)
     }
 
     async fn end_oldest_behind(&mut self) {
-        if let Some(InFlight { asked, .. }) = self.behind.pop_front() {
-            self.leave_behind(self.store.runtime().now(), asked).await;
+        if let Some(InFlight { sent, .. }) = self.behind.pop_front() {
+            self.leave_behind(self.store.runtime().now(), sent).await;
         }
     }
 
     /// Goes on without the drives that have not answered, once the others are enough. Their whole shards will have to be
     /// rebuilt, so those against which nothing is known are given a while from `start` on.
-    async fn leave_behind(&mut self, start: Moment, mut asked: Asked) {
-        while !asked.open.is_empty() {
-            let all_rest = (asked.open & self.alive).is_subset(self.store.resting(self.set));
+    async fn leave_behind(&mut self, start: Moment, mut sent: Sent) {
+        loop {
+            let (late, others) = (self.alive & sent.asked.open, self.alive - sent.asked.open);
+            let all_rest = late.is_subset(self.store.resting(self.set));
             let least = if all_rest { Duration::ZERO } else { BEFORE_LEAVING };
-            let until = start.plus(self.grace(self.alive - asked.open).max(least));
-            let Some((drive, reply)) = self.store.next_answer(&mut asked, until).await else {
-                break;
-            };
-            self.take(drive, &reply);
+            let until = start.plus(self.grace(others).max(least));
+            if self.next(&mut sent, others, until).await.is_none() {
+                self.alive -= sent.asked.open;
+                return;
+            }
         }
-        self.alive -= asked.open;
     }
 
-    /// One request to each of `drives`.
-    fn send(&self, drives: DriveSet, mut request: impl FnMut(&Self) -> Request) -> Asked {
-        let order = (0..self.layout.shards()).map(|shard| self.layout.drive_of(shard));
-        let requests = order
-            .map(|drive| (drive, request(self)))
-            .filter(|(drive, _)| drives.contains(*drive))
-            .collect();
-        self.store.ask(self.set, requests)
+    fn send(&self, drives: DriveSet, step: Step) -> Sent {
+        let asked = self.store.ask(self.set, self.requests(drives, &step));
+        Sent { step, asked, unreached: DriveSet::EMPTY, has_insisted: false }
+    }
+
+    /// One for each of `drives`.
+    fn requests(&self, drives: DriveSet, step: &Step) -> Vec<(DriveIndex, Request)> {
+        let (layout, payload, operation) = (self.layout, self.layout.payload, self.operation);
+        let request = |shard: usize| match step {
+            Step::Small(shards) => {
+                let (bytes, number) = (shards[shard].clone(), checksum_shard(layout, shard));
+                let checksum = checksum::small_shard(payload, number, &bytes);
+                let shard = SmallShard { checksum, bytes };
+                Request::StageSmall { payload, key: self.key.clone(), operation, shard }
+            }
+            Step::Open => {
+                let length_blocks = layout.shard_blocks().0;
+                Request::StageOpen { payload, key: self.key.clone(), operation, length_blocks }
+            }
+            Step::Write { run, shards } => {
+                Request::StageWrite { payload, run: *run, buffer: shards[shard].clone() }
+            }
+            Step::Seal => Request::StageSeal { payload },
+        };
+        let shards = (0..layout.shards()).filter(|shard| drives.contains(layout.drive_of(*shard)));
+        shards.map(|shard| (layout.drive_of(shard), request(shard))).collect()
     }
 
     /// As [`Self::gather`] for the step that makes shards durable. The late ones stay alive: their shard
     /// may yet arrive.
-    async fn gather_durable(&mut self, mut asked: Asked) -> Result<()> {
-        let durable = self.gather(&mut asked).await;
+    async fn gather_durable(&mut self, mut sent: Sent) -> Result<()> {
+        let durable = self.gather(&mut sent).await;
         self.require(durable)
     }
 
-    /// Waits for the drives that were asked, as long as shards depend on them. Answers who has done it, one
+    /// Waits for the drives that were asked, as long as shards depend on them. Answers who has done it and is alive, one
     /// bit each; who failed is left behind, and who is late stays open.
-    async fn gather(&mut self, asked: &mut Asked) -> DriveSet {
+    async fn gather(&mut self, sent: &mut Sent) -> DriveSet {
         let clock = self.store.runtime().clone();
         let mut deadline = clock.now().plus(STEP_DEADLINE);
         let mut done = DriveSet::EMPTY;
-        while !asked.open.is_empty() {
-            deadline = deadline.min(clock.now().plus(self.patience(done, asked)));
-            let Some((drive, reply)) = self.store.next_answer(asked, deadline).await else {
-                self.store.note_late(asked);
-                break;
-            };
-            if self.take(drive, &reply) {
+        loop {
+            deadline = deadline.min(clock.now().plus(self.patience(done, &sent.asked)));
+            let Some(drive) = self.next(sent, done, deadline).await else { break };
+            if self.alive.contains(drive) {
                 done.insert(drive);
             }
         }
+        if !sent.asked.open.is_empty() {
+            self.store.note_late(&sent.asked);
+        }
         done
+    }
+
+    /// Takes the next answer, and says whose it is. `None` where no more come, or none `until` then. The step is not needed
+    /// of more drives where `others` suffice.
+    async fn next(
+        &mut self,
+        sent: &mut Sent,
+        others: DriveSet,
+        until: Moment,
+    ) -> Option<DriveIndex> {
+        loop {
+            if !sent.asked.open.is_empty()
+                && let Some((drive, reply)) = self.store.next_answer(&mut sent.asked, until).await
+            {
+                self.take(sent, drive, &reply);
+                return Some(drive);
+            }
+            // It is now or never for these: they would lack the steps that follow.
+            let unreached = std::mem::replace(&mut sent.unreached, DriveSet::EMPTY);
+            let again = unreached | (self.alive & sent.asked.open);
+            let is_of_use = !again.is_empty() && !self.suffices(others) && !sent.has_insisted;
+            if !is_of_use || self.store.runtime().now() >= until {
+                return None;
+            }
+            self.alive |= again;
+            sent.asked = self.store.insist(self.set, self.requests(again, &sent.step));
+            sent.has_insisted = true;
+        }
     }
 
     /// How much longer the others are waited for when these drives have done a step.
@@ -321,16 +367,23 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         }
     }
 
-    /// Whether the drive has done what it was asked.
-    fn take(&mut self, drive: DriveIndex, reply: &Reply) -> bool {
-        let is_done = matches!(reply, Reply::Done);
-        if !is_done {
-            self.alive.remove(drive);
-            self.full |= matches!(reply, Reply::Failed(basalt_engine::Error::Full { .. }));
-            let set = self.set.0;
-            tracing::debug!(set, drive = drive.0, ?reply, "drive left behind while staging");
+    /// A drive that has not done what it was asked is left behind.
+    fn take(&mut self, sent: &mut Sent, drive: DriveIndex, reply: &Reply) {
+        match reply {
+            Reply::Done => return,
+            Reply::Failed(DriveError::Full { .. }) => self.full = true,
+            Reply::Failed(DriveError::Unavailable { .. }) if self.alive.contains(drive) => {
+                sent.unreached.insert(drive);
+            }
+            _ => {}
         }
-        is_done
+        self.alive.remove(drive);
+        tracing::debug!(
+            set = self.set.0,
+            drive = drive.0,
+            ?reply,
+            "drive left behind while staging"
+        );
     }
 
     /// Whether shards on so many drives meet the payload rule, whatever becomes of the others.
