@@ -4,71 +4,150 @@
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
+use basalt_server::object::{Condition, Deletion, Error, Exempt, Versioning};
 use basalt_tests::world::fleet;
-use basalt_tests::world::story::{Setting, Story, tell};
+use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
+use bytes::Bytes;
 
 /// Of shards that ride in the journal, and of shards in three runs.
 const SIZES: [usize; 2] = [20_000, 4_300_000];
-/// The moments of a PUT at which the node goes.
-const MOMENTS: u32 = 12;
+/// The moments of a request at which the node goes.
+const MOMENTS: u32 = 24;
 /// Until nobody remembers that it was away.
 const REST: Duration = Duration::from_secs(20);
+
+fn shown(error: Error) -> String {
+    error.to_string()
+}
 
 fn two_nodes(frames: bool) -> Setting {
     Setting { nodes: 2, cores: 2, frames, segments: 1000, ..Setting::default() }
 }
 
-/// What comes of PUTs during which a node stands still, one for each moment, and how long each took.
-async fn puts_while_still(
+fn four_nodes(frames: bool) -> Setting {
+    Setting { nodes: 4, ..two_nodes(frames) }
+}
+
+/// Does something once for each moment, at which so many nodes behind the first begin to stand still. What came of it, and how
+/// long it took.
+async fn while_still<T>(
     story: &Story,
-    bytes: usize,
-    (node, pause): (usize, Duration),
-) -> Vec<(Result<(), String>, Duration)> {
-    let put = async || {
+    (nodes, pause): (usize, Duration),
+    what: impl AsyncFn() -> T,
+) -> Vec<(T, Duration)> {
+    let timed = async || {
         story.pass(REST).await;
         let begun = story.world.now();
-        (story.put("key", bytes).await, story.world.now().since(begun))
+        (what().await, story.world.now().since(begun))
     };
-    let (undisturbed, usual) = put().await;
-    assert_eq!(undisturbed, Ok(()));
+    let (_, usual) = timed().await;
     let mut outcomes = Vec::new();
     for moment in 0..MOMENTS {
         let (machine, world) = (story.machine.clone(), story.world.clone());
-        let stop = move || fleet::pause(&machine, &world, node, pause);
+        let stop = move || (1..=nodes).for_each(|node| fleet::pause(&machine, &world, node, pause));
         story.world.schedule(REST + usual * moment / MOMENTS, stop);
-        outcomes.push(put().await);
+        outcomes.push(timed().await);
         story.pass(pause).await;
     }
     outcomes
 }
 
-/// After one second it is suspect, and after three its lanes are cut.
+/// After one second a node is suspect, and after three its lanes are cut.
+fn outlasts_pauses(
+    setting: fn(bool) -> Setting,
+    nodes: usize,
+    what: impl AsyncFn(&Story) -> Result<(), String> + Copy + 'static,
+) {
+    for (frames, pause_ms) in [(false, 1500), (false, 3200), (true, 1500), (true, 3200)] {
+        let pause = Duration::from_millis(pause_ms);
+        let outcomes = tell(1, setting(frames), async move |story: &Story| {
+            while_still(story, (nodes, pause), async || what(story).await).await
+        });
+        let told = format!("{pause:?}, frames: {frames}: {outcomes:?}");
+        assert!(outcomes.iter().all(|(outcome, _)| outcome.is_ok()), "{told}");
+        assert!(outcomes.iter().any(|(_, took)| *took >= pause), "none was hit: {told}");
+    }
+}
+
 #[test]
 fn a_put_waits_for_a_node_that_stands_still() {
-    for (frames, pause_ms) in [(false, 1500), (false, 3200), (true, 1500), (true, 3200)] {
-        tell(1, two_nodes(frames), async move |story: &Story| {
-            let pause = Duration::from_millis(pause_ms);
-            for bytes in SIZES {
-                let outcomes = puts_while_still(story, bytes, (1, pause)).await;
-                let what = format!("{bytes} bytes, {pause:?}, frames: {frames}: {outcomes:?}");
-                assert!(outcomes.iter().all(|(outcome, _)| outcome.is_ok()), "{what}");
-                assert!(outcomes.iter().any(|(_, took)| *took >= pause), "none was hit: {what}");
-                assert_eq!(story.read("key", 1, bytes).await, Ok(()));
-            }
+    for bytes in SIZES {
+        outlasts_pauses(two_nodes, 1, async move |story: &Story| {
+            story.put("key", bytes).await?;
+            story.read("key", 1, bytes).await
         });
     }
 }
 
 #[test]
-fn a_put_does_not_wait_for_long() {
+fn versions_are_made_and_removed_meanwhile() {
+    outlasts_pauses(two_nodes, 1, async |story: &Story| {
+        let (store, key) = (story.store(), Bytes::from_static(b"key"));
+        if store.bucket(BUCKET).await.map_err(shown)?.versioning != Versioning::Enabled {
+            store
+                .set_versioning(BUCKET, Versioning::Enabled, Exempt::default())
+                .await
+                .map_err(shown)?;
+        }
+        let delete = async |version| {
+            let deletion = Deletion {
+                key: key.clone(),
+                version,
+                condition: Condition::None,
+                may_govern: false,
+            };
+            store.delete(BUCKET, &deletion).await.map_err(shown)
+        };
+        story.put("key", 100).await?;
+        let marker = delete(None).await?.version;
+        story.put("key", 100).await?;
+        delete(marker).await.map(drop)
+    });
+}
+
+/// The others are enough to write a record, and not to have its parts.
+#[test]
+fn an_upload_of_low_parity_is_completed_meanwhile() {
+    let low_parity = |frames| Setting { drives: 8, parity: 1, ..four_nodes(frames) };
+    outlasts_pauses(low_parity, 1, async |story: &Story| {
+        story.upload("key", 1, SIZES[0]).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_bucket_is_made_and_deleted_meanwhile() {
+    outlasts_pauses(four_nodes, 3, async |story: &Story| {
+        story.store().create_bucket("other").await.map_err(shown)?;
+        story.store().delete_bucket("other").await.map_err(shown)
+    });
+}
+
+#[test]
+fn a_node_that_stays_away_is_waited_for_some_seconds_and_only_where_it_is_needed() {
+    let puts = |setting| {
+        tell(1, setting, async |story: &Story| {
+            while_still(story, (1, Duration::from_secs(60)), async || {
+                story.put("key", SIZES[1]).await
+            })
+            .await
+        })
+    };
     for frames in [false, true] {
-        tell(1, two_nodes(frames), async move |story: &Story| {
-            let outcomes = puts_while_still(story, SIZES[1], (1, Duration::from_secs(60))).await;
-            let lacks_drives = |why: &String| why.contains("cannot take the object's bytes");
-            assert!(outcomes.iter().any(|(outcome, _)| outcome.as_ref().is_err_and(lacks_drives)));
-            let slowest = outcomes.iter().map(|(_, took)| *took).max();
-            assert!(slowest < Some(Duration::from_secs(8)), "{outcomes:?}");
+        let mut outcomes = puts(two_nodes(frames));
+        assert!(outcomes.iter().all(|(_, took)| took.as_secs() < 8), "{outcomes:?}");
+        outcomes.retain(|(outcome, _)| {
+            outcome.as_ref().is_err_and(|why| why.contains("object's bytes"))
         });
+        assert!(
+            !outcomes.is_empty() && outcomes.iter().all(|(_, took)| took.as_secs() >= 4),
+            "{outcomes:?}"
+        );
+        let outcomes = puts(four_nodes(frames));
+        assert!(
+            outcomes.iter().all(|(outcome, took)| outcome.is_ok() && took.as_secs() < 3),
+            "{outcomes:?}"
+        );
     }
 }
 

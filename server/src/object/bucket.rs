@@ -370,23 +370,25 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         drives: Vec<DriveIndex>,
         request: &Request,
     ) -> Result<Vec<DriveIndex>> {
-        let requests = drives.into_iter().map(|drive| (drive, request.clone())).collect();
-        let mut replies = self.mailbox().send(set, requests);
-        let mut done = Vec::new();
-        while let Some((drive, reply)) = replies.next().await {
-            // A claim is a question about its status to a node of an earlier release.
-            if matches!(reply, Reply::Done | Reply::Status(_)) {
-                done.push(drive);
+        let (mut done, mut short_by) = (Vec::new(), 0);
+        for send in self.tries() {
+            let others = drives.iter().filter(|drive| !done.contains(*drive));
+            let requests = others.map(|drive| (*drive, request.clone())).collect();
+            let mut replies = send(self.mailbox(), set, requests);
+            while let Some((drive, reply)) = replies.next().await {
+                // A claim is a question about its status to a node of an earlier release.
+                if matches!(reply, Reply::Done | Reply::Status(_)) {
+                    done.push(drive);
+                }
+            }
+            let voting = done.iter().filter(|&&drive| self.is_voting(set, drive)).count();
+            short_by = self.quorums(set).read.saturating_sub(voting);
+            if short_by == 0 {
+                return Ok(done);
             }
         }
-        let voting = done.iter().filter(|&&drive| self.is_voting(set, drive)).count();
-        match self.quorums(set).read.saturating_sub(voting) {
-            0 => Ok(done),
-            short_by => {
-                let short_by = u32::try_from(short_by).expect("at most sixteen");
-                Err(Error::Unavailable { set, action: "close the bucket", short_by })
-            }
-        }
+        let short_by = u32::try_from(short_by).expect("at most sixteen");
+        Err(Error::Unavailable { set, action: "close the bucket", short_by })
     }
 
     /// Whether there is no version of anything in the incarnation, on any set.

@@ -140,6 +140,9 @@ impl<R: Runtime> Watch for Asking<R> {
     }
 }
 
+/// [`Mailbox::send`] or [`Mailbox::insist`].
+pub(in crate::object) type Sending<M> = fn(&M, SetIndex, Vec<(DriveIndex, Request)>) -> Replies;
+
 /// A question and its answers so far.
 pub(in crate::object) struct Asked {
     pub replies: Replies,
@@ -186,9 +189,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.ask_by(M::insist, set, requests)
     }
 
+    /// The tries of who fails where too few drives answer: the second insists. Drives that were waited for in vain get none.
+    pub(in crate::object) fn tries(&self) -> impl Iterator<Item = Sending<M>> {
+        let patience = self.runtime().now().plus(STEP_DEADLINE);
+        let again = std::iter::once(M::insist as Sending<M>);
+        std::iter::once(M::send as Sending<M>)
+            .chain(again.filter(move |_| self.runtime().now() < patience))
+    }
+
     fn ask_by(
         &self,
-        send: fn(&M, SetIndex, Vec<(DriveIndex, Request)>) -> Replies,
+        send: Sending<M>,
         set: SetIndex,
         requests: Vec<(DriveIndex, Request)>,
     ) -> Asked {

@@ -32,6 +32,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         action: &'static str,
     ) -> Result<()> {
         let slot = *slot;
+        let mut tries = self.tries();
+        let mut send = tries.next().expect("there is a first");
         for _ in 0..MAPS_MAX {
             if has_expired(seen, self.generation(set)) {
                 break;
@@ -42,7 +44,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 let (key, record) = (key.clone(), record.clone());
                 (DriveIndex(drive), Request::Learn { epoch, key, slot, record, copy: None })
             };
-            let mut replies = self.mailbox().send(set, (0..drives).map(learn).collect());
+            let mut replies = send(self.mailbox(), set, (0..drives).map(learn).collect());
             let deadline = self.runtime().now().plus(DEADLINE);
             let needed = self.quorums(set).accept;
             let (mut learned, mut whole, mut newer) = (0, 0, false);
@@ -71,7 +73,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             }
             if !newer {
                 let short_by = u32::try_from(needed - learned).expect("at most sixteen");
-                return Err(Error::Unavailable { set, action, short_by });
+                send = tries.next().ok_or(Error::Unavailable { set, action, short_by })?;
             }
         }
         Err(Error::Busy)

@@ -416,6 +416,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     ) -> Result<()> {
         let form = record.form();
         let (own, wish) = (Value { record, copy: None }, Rc::new(wish));
+        let mut has_waited = false;
         for _ in 0..MAPS_MAX {
             let (ground, wish) = (self.ground(set, key).await?, Rc::clone(&wish));
             let wish = move |head: Option<&Head>| wish(head);
@@ -429,6 +430,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
                 Outcome::Nothing | Outcome::Refused(_) => return Ok(()),
                 Outcome::Busy => break,
+                // The read waits for drives that may be back in a moment.
+                Outcome::Ended(Ended::Short(_)) if !has_waited => has_waited = true,
                 Outcome::Ended(ended) => {
                     self.take_newer_map(set, ended, "take new versions").await?
                 }

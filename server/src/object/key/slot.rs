@@ -94,10 +94,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         slot: Slot,
         base: Option<Certificate>,
     ) -> Result<Winner> {
+        let mut waiter = Waiter::Upkeep;
         for _ in 0..MAPS_MAX {
             let ground = self.ground(set, key).await?;
             let mut proposal = Proposal::new(ground, key.clone(), slot, base, None, false);
-            match self.run(set, Waiter::Upkeep, &mut proposal).await.0 {
+            match self.run(set, waiter, &mut proposal).await.0 {
                 Ok(()) => {
                     let certificate = proposal.certificate().expect("it is decided");
                     self.certify_in_background(set, key.clone(), certificate);
@@ -108,6 +109,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
                 Err(Ended::Passed(..)) => return Ok(Winner::Forgotten),
                 Err(Ended::Nothing) => return Ok(Winner::Nobody),
+                Err(Ended::Short(_) | Ended::Unknown) if waiter != Waiter::Insistent => {
+                    waiter = Waiter::Insistent;
+                }
                 Err(ended) => self.take_newer_map(set, ended, "tell of a version").await?,
             }
         }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Runtime;
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
-use basalt_net::mailbox::{Mailbox, Replies};
+use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::shards_to_acknowledge_degraded;
 use futures_channel::oneshot;
 use futures_util::future::select;
@@ -23,10 +24,9 @@ const MAKING_UP_ATTEMPTS: u32 = 5;
 const MAKING_UP_PAUSE: Duration = Duration::from_millis(200);
 
 /// How drives are asked for payloads.
-struct Question<M> {
-    send: fn(&M, SetIndex, Vec<(DriveIndex, Request)>) -> Replies,
-    request: fn(Vec<PayloadId>) -> Request,
-}
+type Question = fn(Vec<PayloadId>) -> Request;
+const HOLDS: Question = |payloads| Request::Holds { payloads };
+const KEEP: Question = |payloads| Request::Keep { payloads };
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Whether k shards of each of the record's payloads are durable on drives that answer.
@@ -39,12 +39,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         payloads: impl Iterator<Item = Layout>,
     ) -> bool {
-        self.has_shards(payloads, Question::HOLDS, shards_to_read).await
+        self.has_shards(payloads, HOLDS, shards_to_read).await
     }
 
     /// Whether as many shards of each payload are durable as an acknowledgement needs at least.
     pub(in crate::object) async fn may_be_acknowledged(&self, record: &Record) -> bool {
-        self.has_shards(record.payloads(), Question::HOLDS, shards_to_acknowledge).await
+        self.has_shards(record.payloads(), HOLDS, shards_to_acknowledge).await
     }
 
     /// Rebuilds what the drives that answer lack of a decided record, for a writer who cannot acknowledge it: a drive
@@ -77,7 +77,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Has drives keep payloads that somebody is about to read, whatever becomes of their object. Whether k shards
     /// of each are there to be kept.
     pub(in crate::object) async fn keep(&self, payloads: impl Iterator<Item = Layout>) -> bool {
-        self.has_shards(payloads, Question::KEEP, shards_to_read).await
+        self.has_shards(payloads, KEEP, shards_to_read).await
     }
 
     /// As [`Self::keep`]. Whether as many shards are there as an acknowledgement needs at least.
@@ -85,14 +85,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         payloads: impl Iterator<Item = Layout>,
     ) -> bool {
-        self.has_shards(payloads, Question::KEEP, shards_to_acknowledge).await
+        self.has_shards(payloads, KEEP, shards_to_acknowledge).await
     }
 
     /// Whether of each payload as many shards are durable as `needed`, wherever it lies.
     async fn has_shards(
         &self,
         payloads: impl Iterator<Item = Layout>,
-        question: Question<M>,
+        question: Question,
         needed: impl Fn(&Layout) -> usize,
     ) -> bool {
         let mut by_set: BTreeMap<u16, Vec<Layout>> = BTreeMap::new();
@@ -100,7 +100,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             by_set.entry(layout.set).or_default().push(layout);
         }
         for (set, layouts) in by_set {
-            if !self.has_shards_on(SetIndex(set), &layouts, &question, &needed).await {
+            if !self.has_shards_on(SetIndex(set), &layouts, question, &needed).await {
                 return false;
             }
         }
@@ -111,35 +111,31 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         set: SetIndex,
         layouts: &[Layout],
-        question: &Question<M>,
+        question: Question,
         needed: &impl Fn(&Layout) -> usize,
     ) -> bool {
         let payloads: Vec<PayloadId> = layouts.iter().map(|layout| layout.payload).collect();
         let drives = self.mailbox().drive_count(set) as u8;
-        let requests = (0..drives)
-            .map(|drive| (DriveIndex(drive), (question.request)(payloads.clone())))
-            .collect();
-        let mut replies = (question.send)(self.mailbox(), set, requests);
+        let mut open: DriveSet = (0..drives).map(DriveIndex).collect();
         let mut shards = vec![0; layouts.len()];
-        let deadline = self.runtime().now().plus(DEADLINE);
-        while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
-            let Reply::Holds(holds) = reply else { continue };
-            for ((layout, holds), shards) in layouts.iter().zip(holds).zip(&mut shards) {
-                *shards += usize::from(holds && layout.shard_of(drive.0).is_some());
-            }
-            let mut counted = layouts.iter().zip(&shards);
-            if counted.all(|(layout, shards)| *shards >= needed(layout)) {
-                return true;
+        for send in self.tries() {
+            let requests = open.iter().map(|drive| (drive, question(payloads.clone())));
+            let mut replies = send(self.mailbox(), set, requests.collect());
+            let deadline = self.runtime().now().plus(DEADLINE);
+            while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
+                let Reply::Holds(holds) = reply else { continue };
+                open.remove(drive);
+                for ((layout, holds), shards) in layouts.iter().zip(holds).zip(&mut shards) {
+                    *shards += usize::from(holds && layout.shard_of(drive.0).is_some());
+                }
+                let mut counted = layouts.iter().zip(&shards);
+                if counted.all(|(layout, shards)| *shards >= needed(layout)) {
+                    return true;
+                }
             }
         }
         false
     }
-}
-
-impl<M: Mailbox> Question<M> {
-    const HOLDS: Self = Self { send: M::send, request: |payloads| Request::Holds { payloads } };
-    /// Without the answers a read fails.
-    const KEEP: Self = Self { send: M::insist, request: |payloads| Request::Keep { payloads } };
 }
 
 fn shards_to_acknowledge(layout: &Layout) -> usize {

@@ -51,7 +51,7 @@ pub(in crate::object) struct Window {
     pub body_end: u64,
 }
 
-/// What drives are asked for, with every shard's bytes. A drive that gets it twice does no harm by that.
+/// What drives are asked for, with every shard's bytes. No shard is spoiled by a step that comes twice.
 enum Step {
     Small(Vec<Bytes>),
     Open,
@@ -65,7 +65,8 @@ struct Sent {
     asked: Asked,
     /// The drives that were just left behind because they were unavailable.
     unreached: DriveSet,
-    has_insisted: bool,
+    /// Those that were asked for the second time.
+    insisted: DriveSet,
 }
 
 /// A window that drives are writing.
@@ -269,7 +270,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
 
     fn send(&self, drives: DriveSet, step: Step) -> Sent {
         let asked = self.store.ask(self.set, self.requests(drives, &step));
-        Sent { step, asked, unreached: DriveSet::EMPTY, has_insisted: false }
+        Sent { step, asked, unreached: DriveSet::EMPTY, insisted: DriveSet::EMPTY }
     }
 
     /// One for each of `drives`.
@@ -329,6 +330,9 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         others: DriveSet,
         until: Moment,
     ) -> Option<DriveIndex> {
+        if !self.suffices(others | (self.alive & sent.asked.open)) {
+            self.insist(sent, DriveSet::EMPTY);
+        }
         loop {
             if !sent.asked.open.is_empty()
                 && let Some((drive, reply)) = self.store.next_answer(&mut sent.asked, until).await
@@ -336,17 +340,25 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
                 self.take(sent, drive, &reply);
                 return Some(drive);
             }
-            // It is now or never for these: they would lack the steps that follow.
-            let unreached = std::mem::replace(&mut sent.unreached, DriveSet::EMPTY);
-            let again = unreached | (self.alive & sent.asked.open);
-            let is_of_use = !again.is_empty() && !self.suffices(others) && !sent.has_insisted;
-            if !is_of_use || self.store.runtime().now() >= until {
+            let is_needed = !self.suffices(others) && self.store.runtime().now() < until;
+            if !is_needed || !self.insist(sent, self.alive & sent.asked.open) {
+                // They would lack the steps that follow.
+                sent.unreached = DriveSet::EMPTY;
                 return None;
             }
-            self.alive |= again;
-            sent.asked = self.store.insist(self.set, self.requests(again, &sent.step));
-            sent.has_insisted = true;
         }
+    }
+
+    /// Asks the drives once more that were not reached, and those whose answers are `lost`, if that can help. Whether it did.
+    fn insist(&mut self, sent: &mut Sent, lost: DriveSet) -> bool {
+        let again = (sent.unreached | lost) - sent.insisted;
+        if again.is_empty() || !self.suffices(self.alive | again) {
+            return false;
+        }
+        self.alive |= again;
+        sent.insisted |= again;
+        sent.asked.add(self.store.insist(self.set, self.requests(again, &sent.step)));
+        true
     }
 
     /// How much longer the others are waited for when these drives have done a step.

@@ -117,22 +117,23 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Makes `map` durable on every drive that answers, at least on W of them. Returns which.
     pub async fn install(&self, set: SetIndex, map: &SetMap) -> Result<DriveSet> {
         let drives = self.mailbox().drive_count(set) as u8;
-        let request = || Request::InstallMap { map: map.clone() };
-        let requests = (0..drives).map(|drive| (DriveIndex(drive), request())).collect();
-        let mut replies = self.mailbox().send(set, requests);
-        let mut done = DriveSet::EMPTY;
-        while let Some((drive, reply)) = replies.next().await {
-            if matches!(reply, Reply::Done) {
-                done.insert(drive);
+        let request = |drive| (drive, Request::InstallMap { map: map.clone() });
+        let (mut done, needed) = (DriveSet::EMPTY, self.quorums(set).accept);
+        for send in self.tries() {
+            let others = (0..drives).map(DriveIndex).filter(|drive| !done.contains(*drive));
+            let mut replies = send(self.mailbox(), set, others.map(request).collect());
+            while let Some((drive, reply)) = replies.next().await {
+                if matches!(reply, Reply::Done) {
+                    done.insert(drive);
+                }
+            }
+            if done.len() >= needed {
+                self.learn_map(set, map.clone());
+                return Ok(done);
             }
         }
-        let needed = self.quorums(set).accept;
-        if done.len() < needed {
-            let short_by = (needed - done.len()) as u32;
-            return Err(Error::Unavailable { set, action: "change its map", short_by });
-        }
-        self.learn_map(set, map.clone());
-        Ok(done)
+        let short_by = (needed - done.len()) as u32;
+        Err(Error::Unavailable { set, action: "change its map", short_by })
     }
 
     /// Brings the present map to `drives`, which have an older one and are needed now. Upkeep would take seconds.
