@@ -24,9 +24,17 @@ const MAKING_UP_ATTEMPTS: u32 = 5;
 const MAKING_UP_PAUSE: Duration = Duration::from_millis(200);
 
 /// How drives are asked for payloads.
-type Question = fn(Vec<PayloadId>) -> Request;
-const HOLDS: Question = |payloads| Request::Holds { payloads };
-const KEEP: Question = |payloads| Request::Keep { payloads };
+#[derive(Clone, Copy)]
+struct Question {
+    request: fn(Vec<PayloadId>) -> Request,
+    insists_at_once: bool,
+}
+
+const HOLDS: Question =
+    Question { request: |payloads| Request::Holds { payloads }, insists_at_once: false };
+/// Without the answers a read fails, and a drive that hangs would leave no time for a second try.
+const KEEP: Question =
+    Question { request: |payloads| Request::Keep { payloads }, insists_at_once: true };
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Whether k shards of each of the record's payloads are durable on drives that answer.
@@ -119,7 +127,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let mut open: DriveSet = (0..drives).map(DriveIndex).collect();
         let mut shards = vec![0; layouts.len()];
         for send in self.tries() {
-            let requests = open.iter().map(|drive| (drive, question(payloads.clone())));
+            let send = if question.insists_at_once { M::insist } else { send };
+            let requests = open.iter().map(|drive| (drive, (question.request)(payloads.clone())));
             let mut replies = send(self.mailbox(), set, requests.collect());
             let deadline = self.runtime().now().plus(DEADLINE);
             while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
