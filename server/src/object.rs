@@ -26,6 +26,7 @@ mod tagging;
 #[cfg(test)]
 pub(crate) mod testing;
 mod tier;
+mod upgrade;
 mod upload;
 mod value;
 pub(crate) mod version;

@@ -28,8 +28,6 @@ use crate::{object, settings};
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// What was sealed with a key is written within this time, or never.
 const SLOWEST_WRITE: Duration = Duration::from_secs(600);
-/// For drives to veil the first key, as they do a moment after the first start: so many looks, at this distance.
-const VEIL_LOOKS: (usize, Duration) = (30, Duration::from_millis(100));
 /// So many keys fit a record. There are more than two only where credentials change again within minutes.
 const KEYS_MAX: usize = 16;
 
@@ -116,15 +114,15 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             return Ok(keys);
         }
         let generation = self.known.generation();
-        let (mut looks, pause) = VEIL_LOOKS;
+        let mut has_waited = false;
         let keys = loop {
             let before = self.store.value_to_change(KEYS).await?;
             if let Some(bytes) = &before.bytes {
                 break self.unwrap(bytes)?.0;
             }
-            if !self.store.veils_values() && looks > 0 {
-                looks -= 1;
-                self.store.runtime().sleep(pause).await;
+            if !self.store.veils_values() && !has_waited {
+                self.store.await_veil().await;
+                has_waited = true;
                 continue;
             }
             let first = Wrapped { keys: vec![self.make(0)] };

@@ -142,7 +142,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 return Err(Error::ReplicationNeedsVersions);
             }
             if changed.quota_bytes.is_some() || exempts {
-                self.require_upgraded(SYSTEM_SET, "a quota, or an exemption from versioning,")?;
+                self.require_upgraded(SYSTEM_SET, "a quota, or an exemption from versioning,")
+                    .await?;
             }
             match self.write_bucket(name, &changed, before.condition(), &before).await {
                 Err(Error::PreconditionFailed) => continue,
@@ -161,7 +162,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// One with a lock keeps versions from its first moment.
     pub async fn create_bucket_with(&self, name: &str, lock: Option<Lock>) -> Result<Bucket> {
         if lock.is_some() {
-            self.require_upgraded_for_lock()?;
+            self.require_sets_upgraded("object lock").await?;
         }
         let (before, value) = self.bucket_value(name).await?;
         match value {

@@ -117,7 +117,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             }
             Some(Asked::Customer(_)) => Encryption::Customer,
         };
-        self.require_upgraded(set, "encryption")?;
+        self.require_upgraded(set, "encryption").await?;
         let wrapping = match wanted {
             Some(Asked::Customer(key)) => key.0,
             _ => Box::pin(self.key_of_objects_to_write()).await?,

@@ -62,7 +62,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let envelope = object_key.as_ref().map(|key| key.envelope.clone());
         let annex = enveloped(annex, envelope.as_ref());
         if !annex.is_empty() || bucket.lock.is_some() {
-            self.require_upgraded(home.place.set, "a version with an annex")?;
+            self.require_upgraded(home.place.set, "a version with an annex").await?;
             check_annex(&annex, versioning)?;
         }
         let rules = self.replication_of(&bucket, &put.key).await?;

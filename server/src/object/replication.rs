@@ -126,7 +126,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub async fn set_replication(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
         let new = rules.map(|_| Edition(self.runtime().random_u64()));
         if let Some((edition, rules)) = new.zip(rules) {
-            self.sets().try_for_each(|set| self.require_upgraded(set, "replication"))?;
+            self.require_sets_upgraded("replication").await?;
             let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
             self.set_bucket_setting(bucket, &setting_of(edition), Some(stored.into())).await?;
         }

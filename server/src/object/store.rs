@@ -327,17 +327,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.core.maps.borrow()[usize::from(set.0)].clone()
     }
 
-    /// The generation of the set's map; 0 while nodes of earlier releases may be there.
+    /// The generation of the set's map, as this core knows it; 0 while nodes of earlier releases may be there.
     pub fn generation(&self, set: SetIndex) -> u32 {
         self.core.maps.borrow()[usize::from(set.0)].generation
-    }
-
-    /// Fails while there may be a node that could not read `what`, were it stored on the set.
-    pub(super) fn require_upgraded(&self, set: SetIndex, what: &'static str) -> super::Result<()> {
-        match self.generation(set) {
-            0 => Err(super::Error::NotUpgraded { what }),
-            _ => Ok(()),
-        }
     }
 
     /// The epoch of the set's map.

@@ -93,6 +93,7 @@ pub(crate) struct TestStore {
     pub(crate) runtime: SimRuntime,
     pub(crate) mailbox: TestMailbox,
     pub(crate) store: Store<TestMailbox, SimRuntime>,
+    deployment: Deployment,
 }
 
 impl TestStore {
@@ -170,8 +171,15 @@ impl TestStore {
             lost_after: LOST_AFTER,
             admitted_bytes_max: 64 << 20,
         };
-        let store = Store::new(mailbox.clone(), runtime.clone(), deployment);
-        Self { simulation, runtime, mailbox, store }
+        let store = Store::new(mailbox.clone(), runtime.clone(), deployment.clone());
+        Self { simulation, runtime, mailbox, store, deployment }
+    }
+
+    /// A store over the same drives that knows the maps which this one knows now, and nothing else.
+    pub(crate) fn other_core(&self) -> Store<TestMailbox, SimRuntime> {
+        let maps = self.store.sets().map(|set| self.store.map(set)).collect();
+        let deployment = Deployment { maps, ..self.deployment.clone() };
+        Store::new(self.mailbox.clone(), self.runtime.clone(), deployment)
     }
 
     /// As it is once every node is known to run this release.

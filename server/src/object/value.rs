@@ -104,6 +104,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.generation(SYSTEM_SET) > 0
     }
 
+    /// Gives drives the moment after a first start that they need to veil values.
+    pub async fn await_veil(&self) {
+        self.await_upgrade(SYSTEM_SET).await;
+    }
+
     async fn of_value(
         &self,
         key: &Key,

@@ -76,7 +76,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     async fn add_tier(&self, (name, mut tier): (String, Tier)) -> Result<(), Failure> {
-        self.store().require_all_upgraded("a tier")?;
+        self.store().require_all_upgraded("a tier").await?;
         check_bucket_name(&tier.bucket)?;
         if self.identities().read::<Tier>(&name).await?.is_some() {
             return Err(Refusal::from(Reason::TierExists).into());

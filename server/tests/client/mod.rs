@@ -66,7 +66,8 @@ impl Client {
         panic!("{method} {target} is not served after {ATTEMPTS} attempts");
     }
 
-    fn exchange(
+    /// As [`Self::ask`], once.
+    pub(crate) fn exchange(
         &self,
         method: &str,
         target: &str,

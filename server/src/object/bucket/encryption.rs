@@ -66,7 +66,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if encryption.is_some() {
             self.bucket(bucket).await?;
             self.master_key(named)?;
-            self.sets().try_for_each(|set| self.require_upgraded(set, "encryption"))?;
+            self.require_sets_upgraded("encryption").await?;
             // Nothing is set by which no write could go.
             self.key_of_objects_to_write().await?;
         }

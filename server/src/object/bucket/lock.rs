@@ -80,12 +80,8 @@ impl Lock {
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Gives a bucket that keeps all versions its lock, or another default. Versions that are there stay as they are.
     pub async fn set_lock(&self, name: &str, lock: Lock) -> Result<()> {
-        self.require_upgraded_for_lock()?;
+        self.require_sets_upgraded("object lock").await?;
         self.change_bucket(name, &|value| Value { lock: Some(lock), ..value }).await.map(drop)
-    }
-
-    pub(super) fn require_upgraded_for_lock(&self) -> Result<()> {
-        self.sets().try_for_each(|set| self.require_upgraded(set, "object lock"))
     }
 }
 

@@ -58,7 +58,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub async fn set_rules(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
         let new = rules.map(|_| Edition(self.runtime().random_u64()));
         if let Some((edition, rules)) = new.zip(rules) {
-            self.require_upgraded(SYSTEM_SET, "a lifecycle rule")?;
+            self.require_upgraded(SYSTEM_SET, "a lifecycle rule").await?;
             let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
             self.set_bucket_setting(bucket, &edition.setting(), Some(stored.into())).await?;
         }

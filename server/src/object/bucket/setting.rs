@@ -46,11 +46,6 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
     }
 
-    /// Fails while there may be a node that would not honour `what`.
-    pub fn require_all_upgraded(&self, what: &'static str) -> Result<()> {
-        self.require_upgraded(SYSTEM_SET, what)
-    }
-
     /// What a record of [`Self::write_long_value`] stands for.
     pub(in crate::object) async fn long_value(
         &self,

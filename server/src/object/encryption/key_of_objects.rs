@@ -77,7 +77,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             if let Some(wrapped) = &before.bytes {
                 return Ok(known.open(wrapped)?.0);
             }
-            self.require_all_upgraded("encryption")?;
+            self.require_all_upgraded("encryption").await?;
             match self.change_value(before, Some(known.wrap(&random())?)).await {
                 Ok(()) | Err(Error::Conflict) => {}
                 Err(error) => return Err(error),

@@ -147,7 +147,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// The next keys that any drive that answers has pending, and whether there are more.
     async fn pending(&self, set: SetIndex, after: Option<Key>) -> (BTreeMap<Key, Slot>, bool) {
         let (mut keys, mut bound) = (BTreeMap::<Key, Slot>::new(), None::<Key>);
-        if self.require_upgraded(set, "replication").is_err() {
+        if !self.is_upgraded(set).await {
             return (keys, false);
         }
         let request = Request::Pending { after, limit: PAGE };

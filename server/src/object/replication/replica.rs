@@ -131,7 +131,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let operation = OperationId(self.runtime().random_u128());
             let mut fields = blank(Kind::Marker, operation, 0).fields();
             original.stamp(&mut fields);
-            home.admit_annex(home.place.set, &fields.annex, versioning)?;
+            home.admit_annex(home.place.set, &fields.annex, versioning).await?;
             let before = home.read_key(home.place.set, &object).await?;
             let marker = Record::encode(&fields);
             let write = Write::staged(object.clone(), marker, Condition::None, &before, None);

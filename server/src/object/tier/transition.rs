@@ -82,7 +82,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
         let stored = Key::new(Keyspace::Objects, incarnation, key);
         let leave = async |home: Home<M, R>| {
-            home.require_upgraded(home.place.set, "a transition")?;
+            home.require_upgraded(home.place.set, "a transition").await?;
             home.describe_from(&stored, *version, *operation, |fields: &mut Fields| {
                 (fields.form, fields.payloads) = (PayloadForm::None, Vec::new());
                 fields.annex = stub.in_annex(fields.annex.clone());

@@ -146,7 +146,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             names.replication.as_deref(),
             names.object.name(),
         )?;
-        self.admit_annex(names.place.set, &fields.annex, names.versioning)?;
+        self.admit_annex(names.place.set, &fields.annex, names.versioning).await?;
         Ok(Record::encode(&fields))
     }
 

@@ -50,7 +50,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let NewUpload { class, checksum, protection, .. } = new;
         let absent = store.read_key(names.place.set, &names.upload).await?;
         if checksum.is_some_and(|checksum| checksum.algorithm > Algorithm::Sha256) {
-            store.require_upgraded(names.place.set, "an upload with that checksum")?;
+            store.require_upgraded(names.place.set, "an upload with that checksum").await?;
         }
         let wanted = self.wanted(names.encryption.as_ref().map(DefaultEncryption::asked));
         let envelope = self.new_key(names.place.set, wanted).await?.map(|key| key.envelope);
@@ -58,7 +58,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             Annex { protection, given_id: new.original, ..Annex::default() },
             envelope.as_ref(),
         );
-        store.admit_annex(names.place.set, &annex, names.versioning)?;
+        store.admit_annex(names.place.set, &annex, names.versioning).await?;
         let upload =
             Upload { state: State::Open, class, checksum, attributes, protection, envelope };
         let record = store.upload_record(&upload);

@@ -70,14 +70,14 @@ fn check_change(from: Protection, to: Protection, may_govern: bool, now_ms: u64)
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Fails unless the set may have a version with that annex which is written under that versioning.
-    pub(in crate::object) fn admit_annex(
+    pub(in crate::object) async fn admit_annex(
         &self,
         set: SetIndex,
         annex: &Annex,
         versioning: Versioning,
     ) -> Result<()> {
         if !annex.is_empty() {
-            self.require_upgraded(set, "a version with an annex")?;
+            self.require_upgraded(set, "a version with an annex").await?;
         }
         check_annex(annex, versioning)
     }
@@ -108,8 +108,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let rules = self.replication_of(&found, key).await?;
         let protect = async |home: Home<M, R>| {
+            home.require_upgraded(home.place.set, "the protection of a version").await?;
             let change = |fields: &mut Fields| {
-                home.require_upgraded(home.place.set, "the protection of a version")?;
                 let from = fields.annex.protection;
                 fields.annex.protection = change(from);
                 let mut tab = Tab::of(fields.metadata.clone());

@@ -81,7 +81,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if kept.is_none() && before.is_none() {
             return Ok(());
         }
-        self.store().require_all_upgraded("a rule for events")?;
+        self.store().require_all_upgraded("a rule for events").await?;
         self.store().set_bucket_setting(bucket, SETTING, kept).await?;
         self.inner.runtime.sleep(FRESH).await;
         Ok(())

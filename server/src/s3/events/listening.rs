@@ -71,7 +71,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if let Some(bucket) = &interest.bucket {
             self.store().bucket(bucket).await?;
         }
-        self.store().require_all_upgraded("listening for events")?;
+        self.store().require_all_upgraded("listening for events").await?;
         if Rc::strong_count(&self.inner.events.listening) > LISTENERS_MAX {
             let text = "Too many clients listen for events; use fewer, or a webhook.";
             return Err(Failure::new(Code::SlowDown, text));

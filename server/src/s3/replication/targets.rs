@@ -96,7 +96,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         mut target: RemoteTarget,
         is_update: bool,
     ) -> Result<String, Failure> {
-        self.store().require_all_upgraded("replication")?;
+        self.store().require_all_upgraded("replication").await?;
         self.refuse_rules_at_site().await?;
         check_bucket_name(&target.bucket)?;
         let others = self.targets_of(bucket).await?;

@@ -32,7 +32,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if query.get("replicateILMExpiry") == Some("true") {
             return Err(Failure::not_implemented("--replicate-ilm-expiry"));
         }
-        self.store().require_all_upgraded("replication of sites")?;
+        self.store().require_all_upgraded("replication of sites").await?;
         let (named, mut all) = (parse_named(body)?, Vec::new());
         for one in &named {
             let told = self.introduction_of(one).await?;
@@ -85,7 +85,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     pub(super) async fn introduce(&self) -> Result<String, Failure> {
-        self.store().require_all_upgraded("replication of sites")?;
+        self.store().require_all_upgraded("replication of sites").await?;
         let (membership, others) = self.league().await?.map(|one| (one.own, one.others)).unzip();
         let others = others.into_iter().flatten().map(|(ticket, site)| (ticket, site.address));
         let introduction = Introduction {
@@ -99,7 +99,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     pub(super) async fn follow_invitation(&self, body: &[u8]) -> Result<(), Failure> {
-        self.store().require_all_upgraded("replication of sites")?;
+        self.store().require_all_upgraded("replication of sites").await?;
         let Invitation { membership, others } =
             serde_json::from_slice(body).map_err(|_| Refusal::from(Reason::BodyUnreadable))?;
         let is_ticket =

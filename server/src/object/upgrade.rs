@@ -1,0 +1,119 @@
+//! Whether a set may hold what the first release cannot read: once its map has a generation.
+//!
+//! A core learns of a map when it uses the set, and a new deployment gets its generations a moment after it has begun to
+//! serve. Invariant: nothing is refused on what the core happens to know; the drives are asked first, and given that moment.
+
+use std::time::Duration;
+
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::Runtime;
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::SetIndex;
+use basalt_net::mailbox::Mailbox;
+
+use super::bucket::SYSTEM_SET;
+use super::error::{Error, Result};
+use super::key::asking::STEP_DEADLINE;
+use super::store::Store;
+
+/// For a set to get its first generation, when nothing stands in the way.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Between two looks: at first, and at the most.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+
+impl<M: Mailbox, R: Runtime> Store<M, R> {
+    /// Fails while there may be a node that could not read `what`, were it stored on the set.
+    pub(super) async fn require_upgraded(&self, set: SetIndex, what: &'static str) -> Result<()> {
+        match self.generation(set) > 0 || Box::pin(self.await_upgrade(set)).await {
+            true => Ok(()),
+            false => Err(Error::NotUpgraded { what }),
+        }
+    }
+
+    /// As [`Self::require_upgraded`], of what may come to every set.
+    pub(super) async fn require_sets_upgraded(&self, what: &'static str) -> Result<()> {
+        for set in self.sets() {
+            self.require_upgraded(set, what).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails while there may be a node that would not honour `what`.
+    pub async fn require_all_upgraded(&self, what: &'static str) -> Result<()> {
+        self.require_upgraded(SYSTEM_SET, what).await
+    }
+
+    /// Whether the set has a generation, or gets one within a moment.
+    pub(super) async fn await_upgrade(&self, set: SetIndex) -> bool {
+        let (end, mut pause) = (self.runtime().now().plus(PATIENCE), PAUSES.0);
+        while !self.is_upgraded(set).await {
+            if self.runtime().now() >= end {
+                return false;
+            }
+            self.runtime().sleep(pause).await;
+            pause = (pause * 2).min(PAUSES.1);
+        }
+        true
+    }
+
+    /// Whether the set has a generation, as far as this core or any drive that answers knows.
+    pub(super) async fn is_upgraded(&self, set: SetIndex) -> bool {
+        if self.generation(set) > 0 {
+            return true;
+        }
+        let drives = DriveSet::all(self.drive_count(set)).iter();
+        let requests = drives.map(|drive| (drive, Request::Status)).collect();
+        let mut replies = self.mailbox().send(set, requests);
+        let deadline = self.runtime().now().plus(STEP_DEADLINE);
+        while self.generation(set) == 0 {
+            match self.next_before(&mut replies, deadline).await {
+                Some((_, Reply::Status(status))) => self.learn_map(set, status.map),
+                Some(_) => {}
+                None => break,
+            }
+        }
+        self.generation(set) > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::seam::{Clock, Spawn};
+    use basalt_engine::units::DriveIndex;
+
+    use super::*;
+    use crate::object::testing::{TestStore, WALL_START_MS};
+
+    const SET: SetIndex = SetIndex(0);
+
+    /// What a core is answered that asks at once, when another gives the set its generation `after` so long.
+    fn asked_before(after: Duration) -> Result<()> {
+        let test = TestStore::new(1, WALL_START_MS);
+        let (owner, asking) = (test.store.clone(), test.other_core());
+        test.runtime.spawn(async move {
+            owner.runtime().sleep(after).await;
+            owner.begin_generations(SET).await.expect("all drives answer");
+        });
+        let ask = async move { asking.require_upgraded(SET, "it").await };
+        test.simulation.block_on(&test.runtime, ask)
+    }
+
+    #[test]
+    fn a_generation_that_is_about_to_begin_is_waited_for() {
+        asked_before(Duration::ZERO).unwrap();
+        asked_before(PATIENCE - PAUSES.1).unwrap();
+        assert!(matches!(asked_before(PATIENCE * 2), Err(Error::NotUpgraded { .. })));
+    }
+
+    #[test]
+    fn a_core_that_never_used_a_set_learns_of_its_generation_from_any_drive() {
+        let test = TestStore::new(1, WALL_START_MS);
+        let idle = test.other_core();
+        let test = test.upgraded();
+        test.mailbox.off.borrow_mut().extend([0, 1, 3].map(DriveIndex));
+        assert_eq!(idle.generation(SET), 0);
+        assert!(
+            test.simulation.block_on(&test.runtime, async move { idle.is_upgraded(SET).await })
+        );
+    }
+}
