@@ -39,7 +39,9 @@ pub(in crate::object) struct Known(Rc<RefCell<AHashMap<Incarnation, Used>>>);
 #[derive(Clone, Copy, Default)]
 struct Used {
     told_bytes: u64,
+    /// When the last question began, and when the last one ended.
     asked: Option<Moment>,
+    answered: Option<Moment>,
     /// Of writes of this core that are under way, and of all that ended.
     under_way: u64,
     ended: u64,
@@ -126,14 +128,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return Ok(None);
         }
         let now = self.runtime().now();
-        let asked = self.quotas().with(quota.bucket, |used| used.asked);
-        match asked.map(|asked| now.since(asked)) {
-            Some(age) if age < FRESH => {}
-            Some(age) if age < STALE => {
-                let store = self.clone();
-                self.runtime().spawn(async move { store.ask_for_usage(quota.bucket).await });
-            }
-            _ => self.ask_for_usage(quota.bucket).await,
+        let is_within = |limit, then: Option<Moment>| then.is_some_and(|at| now.since(at) < limit);
+        let Used { asked, answered, .. } = self.quotas().with(quota.bucket, |used| *used);
+        if !is_within(STALE, answered) {
+            self.ask_for_usage(quota.bucket).await;
+        } else if !is_within(FRESH, asked) {
+            let store = self.clone();
+            self.runtime().spawn(async move { store.ask_for_usage(quota.bucket).await });
         }
         if let Ok(claimed) = self.quotas().claim(quota, bytes) {
             return Ok(Some(claimed));
@@ -147,9 +148,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     async fn ask_for_usage(&self, bucket: Incarnation) {
         let known = self.quotas();
         let ended = known.ask(bucket, self.runtime().now());
-        if let Ok(usage) = self.bucket_usage(bucket).await {
-            known.with(bucket, |used| used.tell(usage.bytes, ended));
-        }
+        let usage = self.bucket_usage(bucket).await;
+        known.with(bucket, |used| {
+            used.answered = Some(self.runtime().now());
+            if let Ok(usage) = usage {
+                used.tell(usage.bytes, ended);
+            }
+        });
     }
 }
 

@@ -1,5 +1,7 @@
 //! Quotas of buckets: what they refuse, and when there is room again.
 
+use std::time::Duration;
+
 use serde_json::json;
 
 use super::{begin, complete, put_part};
@@ -45,4 +47,19 @@ fn a_bucket_takes_what_its_quota_leaves() {
     assert_eq!(put("b", 1).status, 200);
     let strange = answer(&world, ROOT, ("PUT", "set-bucket-quota?bucket=none"), b"{}");
     assert_eq!(strange.status, 404);
+}
+
+#[test]
+fn a_full_bucket_is_full_to_all_who_come_together_to_a_core_that_knows_nothing() {
+    let world = world();
+    assert_eq!(world.ask("PUT", "/bucket/all", &[], &[7; 1000]).status, 200);
+    let quota = json!({"size": 1000, "quotatype": "hard"}).to_string();
+    let set = answer(&world, ROOT, ("PUT", "set-bucket-quota?bucket=bucket"), quota.as_bytes());
+    assert_eq!(set.status, 200);
+    world.delay_requests(Duration::from_millis(20));
+    let paths: Vec<String> = (0..16).map(|number| format!("/bucket/{number}")).collect();
+    let pipes: Vec<_> = paths.iter().map(|path| world.begin("PUT", path, &[], b"more")).collect();
+    for pipe in pipes {
+        refused(&world.end(pipe), 400, "XMinioAdminBucketQuotaExceeded");
+    }
 }
