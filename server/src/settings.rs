@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Moment, Runtime};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join;
@@ -39,6 +39,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The same until one has succeeded, and how long a request waits for that.
 const FIRST_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const FIRST_LOOK_PATIENCE: Duration = Duration::from_secs(1);
+/// From a core's start: by then it is connected to the nodes that are there.
+const START_PATIENCE: Duration = Duration::from_secs(2);
 /// By then every core that can reach the drives has looked.
 const APPLIED_AFTER: Duration = Duration::from_millis(750);
 /// Changes that lose a race begin anew so many times.
@@ -92,7 +94,8 @@ pub struct Settings<M: Mailbox, R: Runtime> {
     /// They seal secrets, and go by what is set about providers.
     identities: Identities<M, R>,
     basis: Arc<Basis>,
-    are_unread: Rc<Cell<bool>>,
+    /// From the core's start until it goes by what is stored.
+    unread_since: Rc<Cell<Option<Moment>>>,
 }
 
 impl<M: Mailbox, R: Runtime> Clone for Settings<M, R> {
@@ -102,19 +105,19 @@ impl<M: Mailbox, R: Runtime> Clone for Settings<M, R> {
             store,
             identities,
             basis: Arc::clone(&self.basis),
-            are_unread: Rc::clone(&self.are_unread),
+            unread_since: Rc::clone(&self.unread_since),
         }
     }
 }
 
 impl<M: Mailbox, R: Runtime> Settings<M, R> {
     pub fn new(store: Store<M, R>, identities: Identities<M, R>, basis: Arc<Basis>) -> Self {
-        Self { store, identities, basis, are_unread: Rc::default() }
+        Self { store, identities, basis, unread_since: Rc::default() }
     }
 
     /// Whether this core has just started, and does not go by what is stored yet.
     pub fn are_unread(&self) -> bool {
-        self.are_unread.get()
+        self.unread_since.get().is_some()
     }
 
     /// Returns when it does, or after a while.
@@ -123,6 +126,15 @@ impl<M: Mailbox, R: Runtime> Settings<M, R> {
         while self.are_unread() && waited < FIRST_LOOK_PATIENCE {
             self.store.runtime().sleep(FIRST_LOOK_INTERVAL).await;
             waited += FIRST_LOOK_INTERVAL;
+        }
+    }
+
+    /// As [`Self::await_first_look`], for who can do without settings: only the core's first moments are waited for.
+    pub async fn await_start(&self) {
+        let runtime = self.store.runtime();
+        let is_young = |since| runtime.now().since(since) < START_PATIENCE;
+        while self.unread_since.get().is_some_and(is_young) {
+            runtime.sleep(FIRST_LOOK_INTERVAL).await;
         }
     }
 
@@ -326,13 +338,13 @@ pub async fn follow_forever<M: Mailbox, R: Runtime>(
     settings: Settings<M, R>,
     apply: impl Fn(Adjustable),
 ) {
-    let Settings { store, basis, are_unread, .. } = &settings;
-    are_unread.set(true);
+    let Settings { store, basis, unread_since, .. } = &settings;
+    unread_since.set(Some(store.runtime().now()));
     let mut seen: Option<Bytes> = None;
     loop {
         let value = store.value(CURRENT).await;
         if matches!(value, Ok(None)) {
-            are_unread.set(false);
+            unread_since.set(None);
         }
         if let Ok(value) = value
             && value != seen
@@ -349,10 +361,10 @@ pub async fn follow_forever<M: Mailbox, R: Runtime>(
                     Err(reason) => tracing::warn!("the stored settings have no effect: {reason}"),
                 }
                 seen = value;
-                are_unread.set(false);
+                unread_since.set(None);
             }
         }
-        let interval = if are_unread.get() { FIRST_LOOK_INTERVAL } else { LOOK_INTERVAL };
+        let interval = if settings.are_unread() { FIRST_LOOK_INTERVAL } else { LOOK_INTERVAL };
         store.runtime().clone().sleep(interval).await;
     }
 }

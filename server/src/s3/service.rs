@@ -45,6 +45,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         watch: &Rc<Watch<R>>,
     ) -> Answer<M, R> {
         let (mut parts, body) = request.into_parts();
+        // Audits, the region and origins go by what is stored.
+        if self.inner.settings.are_unread() && Question::of(&parts.method, &parts.uri).is_none() {
+            Box::pin(self.inner.settings.await_start()).await;
+        }
         let id = self.inner.runtime.random_u64();
         let request_id = format!("{id:016X}");
         let began = self.inner.runtime.now();

@@ -15,6 +15,7 @@ use http_body::Body;
 
 use super::rules::Rules;
 use crate::object;
+use crate::object::bucket::SYSTEM_SET;
 use crate::s3::Server;
 use crate::s3::answer::{self, Answer};
 use crate::s3::auth::Authorized;
@@ -64,6 +65,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Without rules whose target is gone: clients put back what they were told, and would be refused for those.
     pub(in crate::s3) async fn notification(&self, bucket: &str) -> object::Result<String> {
         let mut rules = self.kept_rules(bucket).await?;
+        if !rules.is_empty() {
+            self.require_targets().await?;
+        }
         rules.retain(|target| self.inner.events.targets.have(target));
         Ok(rules.document(self.region().as_deref().unwrap_or_default()))
     }
@@ -74,7 +78,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         document: &[u8],
     ) -> Result<(), Failure> {
         let before = self.store().bucket_setting(bucket, SETTING).await?;
-        self.inner.settings.await_first_look().await;
+        self.require_targets().await?;
         let is_target = |target: &str| self.inner.events.targets.have(target);
         let rules = Rules::parse(document, self.region().as_deref(), &is_target)?;
         let kept = (!rules.is_empty()).then(|| Bytes::from(rules.document("")));
@@ -85,6 +89,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.store().set_bucket_setting(bucket, SETTING, kept).await?;
         self.inner.runtime.sleep(FRESH).await;
         Ok(())
+    }
+
+    /// Fails while this core does not know the stored targets.
+    async fn require_targets(&self) -> object::Result<()> {
+        self.inner.settings.await_first_look().await;
+        let (set, action) = (SYSTEM_SET, "tell the targets of events");
+        match self.inner.settings.are_unread() {
+            true => Err(object::Error::Unavailable { set, action, short_by: 1 }),
+            false => Ok(()),
+        }
     }
 
     /// While drives do not tell them, those that were read last hold.

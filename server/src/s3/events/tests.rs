@@ -263,21 +263,50 @@ fn a_target_that_takes_no_connection_is_offline_before_its_first_event() {
     assert_eq!(info["services"]["notifications"][0]["webhook"], told);
 }
 
-#[test]
-fn a_write_right_after_a_start_waits_for_the_targets() {
-    let world = world();
-    let arrived = hook(&world);
-    set(&world, &rule(ARN, CREATED));
+/// As a core that has just started, of a deployment that has a target and a rule for it.
+fn restarted(world: &World, meanwhile: impl FnOnce()) {
+    set(world, &rule(ARN, CREATED));
     let target = "notify_webhook:hook endpoint=http://hook.example auth_token=word";
-    put_text(&world, ("PUT", "set-config-kv"), target).is_done();
+    put_text(world, ("PUT", "set-config-kv"), target).is_done();
     world.adjust(&[]);
     world.delay_requests(Duration::from_millis(20));
+    meanwhile();
     let (server, stored) = (world.server().clone(), world.server().settings().clone());
     world.runtime.spawn(settings::follow_forever(stored, move |now| server.adjust(&now)));
     world.simulation.run_for(Duration::from_millis(1));
     assert!(world.server().settings().are_unread());
+}
+
+#[test]
+fn a_write_right_after_a_start_waits_for_the_targets() {
+    let world = world();
+    let arrived = hook(&world);
+    restarted(&world, || ());
     done(&world, "PUT", "/bucket/a", "");
     assert_eq!(short(&arrived()), "Put a");
+}
+
+#[test]
+fn every_request_right_after_a_start_goes_by_the_stored_settings() {
+    let world = world();
+    let _arrived = hook(&world);
+    restarted(&world, || ());
+    assert_eq!(world.ask_unsigned("GET", "/minio/health/live", &[], b"").status, 200);
+    assert!(world.server().settings().are_unread(), "health waits for nothing");
+    // This one needs no drive.
+    assert_eq!(world.ask_unsigned("OPTIONS", "/", &[], b"").status / 100, 4);
+    assert!(!world.server().settings().are_unread());
+}
+
+#[test]
+fn rules_are_not_told_without_their_targets() {
+    let world = world();
+    let _arrived = hook(&world);
+    restarted(&world, || (0..3).for_each(|drive| world.lose(drive)));
+    world.simulation.run_for(Duration::from_secs(10));
+    world.recover();
+    world.delay_requests(Duration::ZERO);
+    assert!(world.ask("GET", "/bucket?notification", &[], b"").text().contains(":hook:webhook"));
 }
 
 fn read(world: &World, pipe: &Pipe) -> String {
