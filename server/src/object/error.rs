@@ -99,7 +99,7 @@ pub enum Error {
     /// What a version was to be given cannot be.
     #[error("{0}")]
     InvalidAnnex(&'static str),
-    #[error("{what} has to wait until every node runs this release; try again then")]
+    #[error("{what} has to wait until every node is up and runs this release; try again then")]
     NotUpgraded { what: &'static str },
     /// The body ended early, or a check of it failed; nothing became visible.
     #[error("request body: {0}")]

@@ -85,6 +85,8 @@ struct Core<M, R> {
     lost_after: Duration,
     quorums: Vec<Quorums>,
     maps: RefCell<Vec<SetMap>>,
+    /// For the end of an upgrade.
+    has_waited_in_vain: Cell<bool>,
     homes: Homes,
     /// Places where a drive stands that waits to join its set, for each set.
     candidates: RefCell<Vec<DriveSet>>,
@@ -160,6 +162,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             lost_after: deployment.lost_after,
             quorums,
             maps: RefCell::new(deployment.maps),
+            has_waited_in_vain: Cell::new(false),
             homes,
             candidates: RefCell::new(vec![DriveSet::EMPTY; sets]),
             buckets: RefCell::default(),
@@ -330,6 +333,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// The generation of the set's map, as this core knows it; 0 while nodes of earlier releases may be there.
     pub fn generation(&self, set: SetIndex) -> u32 {
         self.core.maps.borrow()[usize::from(set.0)].generation
+    }
+
+    pub(super) fn has_waited_in_vain(&self) -> &Cell<bool> {
+        &self.core.has_waited_in_vain
     }
 
     /// The epoch of the set's map.

@@ -43,11 +43,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.require_upgraded(SYSTEM_SET, what).await
     }
 
-    /// Whether the set has a generation, or gets one within a moment.
+    /// Whether the set has a generation, or gets one within a moment. Where that was once waited for in vain, an upgrade is
+    /// under way, which may take days: requests would only pile up.
     pub(super) async fn await_upgrade(&self, set: SetIndex) -> bool {
         let (end, mut pause) = (self.runtime().now().plus(PATIENCE), PAUSES.0);
         while !self.is_upgraded(set).await {
-            if self.runtime().now() >= end {
+            if self.has_waited_in_vain().get() || self.runtime().now() >= end {
+                self.has_waited_in_vain().set(true);
                 return false;
             }
             self.runtime().sleep(pause).await;
@@ -103,6 +105,18 @@ mod tests {
         asked_before(Duration::ZERO).unwrap();
         asked_before(PATIENCE - PAUSES.1).unwrap();
         assert!(matches!(asked_before(PATIENCE * 2), Err(Error::NotUpgraded { .. })));
+    }
+
+    #[test]
+    fn an_upgrade_that_takes_longer_is_waited_for_once() {
+        let test = TestStore::new(1, WALL_START_MS);
+        let store = test.store.clone();
+        test.simulation.block_on(&test.runtime, async move {
+            assert!(!store.await_upgrade(SET).await);
+            let began = store.runtime().now();
+            assert!(!store.await_upgrade(SET).await);
+            assert!(store.runtime().now().since(began) < PAUSES.0);
+        });
     }
 
     #[test]
