@@ -63,7 +63,11 @@ fn nodes_of_several_releases_are_one_cluster() {
     let upgraded = "earlier releases are refused";
     assert!(!fs::read_to_string(&old.log).expect("a log").contains(upgraded));
     drop((old, middle, stranger));
-    let [first, second, third] = [0, 1, 2].map(|index| node(index, 2, 6));
+    // These two serve before the upgrade can end: one that finds it over at its start says nothing.
+    let [first, second] = [0, 1].map(|index| node(index, 2, 6));
+    first.await_status("GET", "/minio/health/ready", 200);
+    second.await_status("GET", "/minio/health/ready", 200);
+    let third = node(2, 2, 6);
     first.await_line(&[upgraded]);
     second.await_line(&[upgraded]);
     drop(third);

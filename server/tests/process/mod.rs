@@ -1,8 +1,10 @@
 //! The built binary as a process, with an environment of its own.
 
 use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 /// Variables of the environment: there are no others.
 pub(crate) type Variables<'a> = [(&'a str, &'a str)];
@@ -79,8 +81,12 @@ impl Drop for Running {
     }
 }
 
-/// Ports that nobody listens at now.
+/// Ports that nobody listens at now, and no other test of this process is given. They are below those that the kernel hands
+/// out, so they stay free while a server restarts.
 pub(crate) fn free_ports<const N: usize>() -> [u16; N] {
-    let listeners = [(); N].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
-    listeners.map(|listener| listener.local_addr().expect("an address").port())
+    static GIVEN: AtomicU16 = AtomicU16::new(0);
+    let first = 20_000 + (std::process::id() % 10_000) as u16;
+    let ports = std::iter::repeat_with(|| first + GIVEN.fetch_add(1, Ordering::Relaxed));
+    let mut free = ports.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok());
+    [(); N].map(|()| free.next().expect("there are thousands"))
 }

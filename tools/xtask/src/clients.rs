@@ -252,6 +252,7 @@ fn administer_nodes(program: &Path, client: &Program, checks: &mut Checks) -> Re
     }
     fleet.start(fleet.nodes())?;
     fleet.await_ready(READY_LIMIT)?;
+    fleet.await_whole(READY_LIMIT)?;
     let site = Site::of(&fleet.launches[0], folder.path(), true);
     let endpoints = std::array::from_fn(|node| fleet.launches[node].endpoint());
     let job = Job::new(&site, client, "mc")?;

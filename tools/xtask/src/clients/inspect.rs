@@ -3,11 +3,11 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::command;
 use crate::random;
@@ -62,20 +62,30 @@ fn verify_all(launch: &Launch) -> Result<String> {
     Ok(String::new())
 }
 
+/// The first drive that shows these words of the object, and all that it shows. A drive that lagged when the server was
+/// stopped lacks the last writes.
+fn holder(launch: &Launch, key: &str, words: &str) -> Result<(PathBuf, String)> {
+    let (object, mut said) = (format!("{BUCKET}/{key}"), String::new());
+    for drive in (0..launch.layout.drives).map(|drive| launch.drive(drive)) {
+        said = output(&mut inspect(launch, &drive, &["--key", &object]))?;
+        if said.contains(words) {
+            return Ok((drive, said));
+        }
+    }
+    bail!("no drive shows {words:?} of {object}; the last: {said}")
+}
+
 fn show_keys(launch: &Launch) -> Result<String> {
     for (key, length) in SIZES {
-        let object = format!("{BUCKET}/{key}");
-        let said = output(&mut inspect(launch, &launch.drive(0), &["--key", &object]))?;
-        let known = said.contains(&format!("object of {length} bytes")) && said.contains("etag ");
-        ensure!(known && said.contains("slot "), "{object}: {said}");
+        let (_, said) = holder(launch, key, &format!("object of {length} bytes"))?;
+        ensure!(said.contains("etag ") && said.contains("slot "), "{key}: {said}");
     }
     Ok(String::new())
 }
 
 /// Changes one byte in the middle of the large object's shard.
 fn find_damage(launch: &Launch) -> Result<String> {
-    let (drive, object) = (launch.drive(0), format!("{BUCKET}/large"));
-    let said = output(&mut inspect(launch, &drive, &["--key", &object]))?;
+    let (drive, said) = holder(launch, "large", "blocks in block ")?;
     // "... blocks in block 1234 + 56": where the shard stands, and how long it is.
     let place = said.split("blocks in block ").nth(1).context("no place of a shard is shown")?;
     let start: u64 = place.split(' ').next().unwrap_or_default().parse().context(said.clone())?;

@@ -53,8 +53,7 @@ fn send_log(mc: &Mc<'_>) -> Result<String> {
     mc.line(&format!(
         "admin config set site audit_webhook:silent endpoint=http://{audit}/ http_timeout=1s"
     ))?;
-    mc.run(&["ls", &mc.bucket])?;
-    let warning = take_one(&listener);
+    let warning = take_one(&listener, || mc.run(&["ls", &mc.bucket]));
     mc.line("admin config reset site audit_webhook:silent")?;
     mc.line("admin config reset site logger_webhook:log")?;
     let warning = warning?;
