@@ -75,7 +75,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let has_targets = self.inner.events.targets.are_there();
         let may_have_targets = has_targets || self.inner.settings.are_unread();
         match request.operation {
-            // These can do without the drives that have the settings, and do not wait for them.
+            // These can do without the drives that have the settings, and wait for them only at a start.
             O::GetObject | O::HeadObject => has_targets,
             O::DeleteObjects | O::DeleteBucket => may_have_targets,
             _ => may_have_targets && request.target.key.is_some(),
