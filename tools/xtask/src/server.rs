@@ -238,7 +238,7 @@ impl Server {
     /// Waits until the server reports ready and answers a signed request; returns how long that
     /// took since its start.
     pub(crate) fn await_ready(&mut self, limit: Duration) -> Result<Duration> {
-        let (mut client, called) = (self.launch.client(limit), Instant::now());
+        let mut client = self.launch.client(limit);
         loop {
             if let Some(status) = self.child.try_wait()? {
                 bail!("the server ended with {status}: {}", self.last_lines());
@@ -252,13 +252,7 @@ impl Server {
             if ready {
                 return Ok(took);
             }
-            let waited = called.elapsed();
-            ensure!(
-                waited < limit,
-                "not ready in {} ms: {}",
-                waited.as_millis(),
-                self.last_lines()
-            );
+            ensure!(took < limit, "not ready after {} ms: {}", took.as_millis(), self.last_lines());
             thread::sleep(Duration::from_millis(10));
         }
     }

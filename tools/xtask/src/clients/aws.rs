@@ -12,7 +12,7 @@ use super::tree;
 use crate::command;
 
 /// A client that waits for an answer it misread stalls for 60 s; a healthy run takes one or two.
-const SYNC_LIMIT: Duration = Duration::from_secs(45);
+const SYNC_LIMIT: Duration = Duration::from_secs(5);
 const FETCH_LIMIT: Duration = Duration::from_secs(60);
 
 /// Lengths and what stands for them in the checks' names.

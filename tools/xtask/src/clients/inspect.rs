@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::command;
 use crate::random;
@@ -62,30 +62,38 @@ fn verify_all(launch: &Launch) -> Result<String> {
     Ok(String::new())
 }
 
-/// The first drive that shows these words of the object, and all that it shows. A drive that lagged when the server was
-/// stopped lacks the last writes.
-fn holder(launch: &Launch, key: &str, words: &str) -> Result<(PathBuf, String)> {
-    let (object, mut said) = (format!("{BUCKET}/{key}"), String::new());
+/// The drives that show these words of the object, with all that they show. One that lagged when the server was stopped
+/// lacks the last writes.
+fn holders(launch: &Launch, key: &str, words: &str) -> Result<Vec<(PathBuf, String)>> {
+    let (object, mut holders) = (format!("{BUCKET}/{key}"), Vec::new());
     for drive in (0..launch.layout.drives).map(|drive| launch.drive(drive)) {
-        said = output(&mut inspect(launch, &drive, &["--key", &object]))?;
+        let said = output(&mut inspect(launch, &drive, &["--key", &object]))?;
         if said.contains(words) {
-            return Ok((drive, said));
+            holders.push((drive, said));
         }
     }
-    bail!("no drive shows {words:?} of {object}; the last: {said}")
+    Ok(holders)
 }
 
 fn show_keys(launch: &Launch) -> Result<String> {
     for (key, length) in SIZES {
-        let (_, said) = holder(launch, key, &format!("object of {length} bytes"))?;
-        ensure!(said.contains("etag ") && said.contains("slot "), "{key}: {said}");
+        let holders = holders(launch, key, &format!("object of {length} bytes"))?;
+        let count = holders.len();
+        ensure!(
+            2 * count > launch.layout.drives,
+            "{key} was acknowledged, and {count} drives show it"
+        );
+        for (_, said) in holders {
+            ensure!(said.contains("etag ") && said.contains("slot "), "{key}: {said}");
+        }
     }
     Ok(String::new())
 }
 
 /// Changes one byte in the middle of the large object's shard.
 fn find_damage(launch: &Launch) -> Result<String> {
-    let (drive, said) = holder(launch, "large", "blocks in block ")?;
+    let holders = holders(launch, "large", "blocks in block ")?;
+    let (drive, said) = holders.into_iter().next().context("no drive shows a shard")?;
     // "... blocks in block 1234 + 56": where the shard stands, and how long it is.
     let place = said.split("blocks in block ").nth(1).context("no place of a shard is shown")?;
     let start: u64 = place.split(' ').next().unwrap_or_default().parse().context(said.clone())?;

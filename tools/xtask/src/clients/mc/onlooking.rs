@@ -13,8 +13,6 @@ use crate::clients::REQUEST_LIMIT;
 use crate::clients::report::Checks;
 use crate::command;
 
-const CAUSE_AGAIN: Duration = Duration::from_secs(5);
-
 pub(super) fn run(mc: &Mc<'_>, checks: &mut Checks) {
     checks.check("admin trace", trace(mc));
     checks.check("admin logs", mc.until(&["admin", "logs", "site", "--json"], "deploymentid"));
@@ -75,7 +73,8 @@ fn audit(mc: &Mc<'_>) -> Result<String> {
     let section = format!("audit_webhook:{}", mc.job.site.tag);
     let endpoint = format!("endpoint=http://{}/audit", listener.local_addr()?);
     mc.run(&["admin", "config", "set", "site", &section, &endpoint])?;
-    let account = take_one(&listener, || mc.run(&["ls", &mc.bucket]));
+    mc.run(&["ls", &mc.bucket])?;
+    let account = take_one(&listener);
     mc.run(&["admin", "config", "reset", "site", &section])?;
     let account = account?;
     ensure!(account.contains("\"version\":\"1\""), "{account}");
@@ -100,9 +99,10 @@ fn events(mc: &Mc<'_>) -> Result<String> {
     let is_listed =
         || anyhow::Ok(String::from_utf8(mc.run(&["event", "ls", &mc.bucket])?)?.contains(&arn));
     ensure!(is_listed()?, "the rule is not listed");
-    let source = format!("{}/copy/5000", mc.bucket);
-    let copy = |key| mc.run(&["cp", &source, &format!("{}/{key}", mc.bucket)]);
-    let event = take_one(&listener, || copy("event.txt").and_then(|_| copy("event.jpg")))?;
+    for key in ["event.txt", "event.jpg"] {
+        mc.run(&["cp", &format!("{}/copy/5000", mc.bucket), &format!("{}/{key}", mc.bucket)])?;
+    }
+    let event = take_one(&listener)?;
     ensure!(event.contains("s3:ObjectCreated:Copy") && event.contains("event.jpg"), "{event}");
     mc.run(&[&["event", "rm"], &add[2..]].concat())?;
     ensure!(!is_listed()?, "the rule is still listed");
@@ -110,12 +110,10 @@ fn events(mc: &Mc<'_>) -> Result<String> {
     Ok(String::new())
 }
 
-/// One request, which is answered well. Its `cause` is repeated: a core that is short of time learns of a target a moment later.
-pub(super) fn take_one<T>(listener: &TcpListener, cause: impl Fn() -> Result<T>) -> Result<String> {
+/// One request, which is answered well.
+pub(super) fn take_one(listener: &TcpListener) -> Result<String> {
     listener.set_nonblocking(true)?;
-    cause()?;
     let began = Instant::now();
-    let mut caused = began;
     let mut stream = loop {
         match listener.accept() {
             Ok((stream, _)) => {
@@ -128,10 +126,6 @@ pub(super) fn take_one<T>(listener: &TcpListener, cause: impl Fn() -> Result<T>)
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 ensure!(began.elapsed() < REQUEST_LIMIT, "nothing came to the webhook");
-                if caused.elapsed() > CAUSE_AGAIN {
-                    cause()?;
-                    caused = Instant::now();
-                }
                 thread::sleep(Duration::from_millis(20));
             }
             Err(error) => return Err(error.into()),

@@ -53,7 +53,8 @@ fn send_log(mc: &Mc<'_>) -> Result<String> {
     mc.line(&format!(
         "admin config set site audit_webhook:silent endpoint=http://{audit}/ http_timeout=1s"
     ))?;
-    let warning = take_one(&listener, || mc.run(&["ls", &mc.bucket]));
+    mc.run(&["ls", &mc.bucket])?;
+    let warning = take_one(&listener);
     mc.line("admin config reset site audit_webhook:silent")?;
     mc.line("admin config reset site logger_webhook:log")?;
     let warning = warning?;
