@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use basalt_engine::sim::{Prng, WallSkew, check_seeds, check_seeds_on_all_cores};
 use basalt_net::quorum::Quorums;
+use basalt_server::node::eviction::Limits;
 use basalt_server::node::upkeep::UploadRest;
+use basalt_tests::world::degraded::{self, Scenario};
 use basalt_tests::world::late;
 use basalt_tests::world::nemesis::Fault;
 use basalt_tests::world::pools::{self, Left};
@@ -30,10 +32,16 @@ const LATE: u64 = 150;
 const MISREADING: u64 = 150;
 const LASTING: u64 = 40;
 const RIGHTS: u64 = 60;
+const EVICTING: u64 = 100;
+const HEALING: u64 = 12;
+const RESTORED: u64 = 30;
+const OUTAGES: u64 = 4;
 /// Seeds that have failed once, and in which test.
 const FOUND: &str = include_str!("seeds.txt");
 /// One seed of so many is run twice, to see that nothing but the seed decides.
 const TWICE: u64 = 50;
+/// The checker may give up on one history in so many.
+const GIVEN_UP_ONE_IN: u64 = 1_000;
 
 /// As the server has it: a run is mostly small pieces of memory that come and go.
 #[global_allocator]
@@ -54,6 +62,8 @@ fn hold(test: &str, count: u64, run: impl Fn(u64) -> Ran + Sync) -> Totals {
     let name = format!("-p basalt-tests --test simulation {test}");
     check_seeds_on_all_cores(&name, count, check, |ran| totals.add(ran));
     println!("{test}: {totals}");
+    let Ran { checked, given_up, .. } = totals.all;
+    assert!(given_up <= checked / GIVEN_UP_ONE_IN, "too many histories were not checked");
     totals
 }
 
@@ -170,6 +180,45 @@ fn what_is_purged_stays_away() {
     hold("what_is_purged_stays_away", CHURNING, churning);
 }
 
+/// Drives are removed from the map as soon as they are offline, and return after keys were purged without them.
+fn evicting(seed: u64) -> Ran {
+    let shape = |options: &mut world::Options| {
+        options.churn();
+        options.eviction = Limits { offline_for: Duration::ZERO, tombstones: 0, percent: 0 };
+        options.faults = vec![Fault::Unplug, Fault::Unplug, Fault::Kill, Fault::Loss];
+        if options.nodes > 1 {
+            options.faults.extend(Fault::OF_CLUSTERS);
+        }
+        options.strikes = 6;
+    };
+    match seed.is_multiple_of(2) {
+        true => world::run_with(seed, None, Quorums::of, shape),
+        false => world::run_cluster_with(seed, None, Quorums::of, shape),
+    }
+}
+
+#[test]
+fn an_evicted_drive_brings_nothing_back() {
+    hold("an_evicted_drive_brings_nothing_back", EVICTING, evicting);
+}
+
+#[test]
+fn a_node_is_healed_under_load() {
+    hold("a_node_is_healed_under_load", HEALING, |seed| degraded::run(seed, Scenario::Heal, None));
+}
+
+#[test]
+fn restored_drives_serve_no_old_data() {
+    let run = |seed| degraded::run(seed, Scenario::Restore, None);
+    hold("restored_drives_serve_no_old_data", RESTORED, run);
+}
+
+#[test]
+fn space_is_freed_during_a_long_outage() {
+    let run = |seed| degraded::run(seed, Scenario::Outage, None);
+    hold("space_is_freed_during_a_long_outage", OUTAGES, run);
+}
+
 /// Five nodes of eight drives each, and thirty-two of twenty-four: short runs.
 #[test]
 fn large_clusters_hold_the_invariants() {
@@ -223,6 +272,7 @@ fn seeds_that_were_found_stay_good() {
             "besieged" => besieged(seed),
             "growing" => growing(seed),
             "churning" => churning(seed),
+            "evicting" => evicting(seed),
             "late" => late::run(seed),
             "misreading" => world::run_with(seed, None, Quorums::of, misreading),
             other => panic!("no test is called {other}"),

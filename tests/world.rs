@@ -7,10 +7,12 @@
 //! them harmed as each set has parity, and with nodes gone. Then the clients' histories are checked. Every answer of a drive
 //! is judged when it is given, and all drives are looked at from time to time.
 //!
-//! [`decay`] is another story: nobody reads, and what goes bad has to be found nevertheless.
+//! [`decay`] is another story: nobody reads, and what goes bad has to be found nevertheless. [`degraded`] has
+//! those that are judged while clients work.
 
 pub mod clients;
 pub mod decay;
+pub mod degraded;
 pub mod fleet;
 pub mod history;
 pub mod inspect;
@@ -58,8 +60,6 @@ use streams::Weather;
 const REST_MAX: Duration = Duration::from_secs(400);
 /// Nodes that serve and hear each other are connected within this.
 const LINKS_STAND: Duration = Duration::from_secs(4);
-/// What takes hours outside.
-const LOST_AFTER: Duration = Duration::from_secs(20);
 /// Steps of one run; far above what the longest takes.
 const STEPS_MAX: u64 = 60_000_000;
 
@@ -139,10 +139,22 @@ pub fn run_cluster_with(
 
 fn run_drawn(
     seed: u64,
+    prng: Prng,
+    options: Options,
+    tamper: Option<Rc<dyn Tamper>>,
+    quorums: fn(usize) -> Quorums,
+) -> Ran {
+    run_script(seed, prng, options, tamper, quorums, script)
+}
+
+/// Runs `script` in a new world, then checks the clients' histories.
+fn run_script(
+    seed: u64,
     mut prng: Prng,
     options: Options,
     tamper: Option<Rc<dyn Tamper>>,
     quorums: fn(usize) -> Quorums,
+    script: impl AsyncFnOnce(SimRuntime, Machine, Rc<Shared>, Options, Prng) + 'static,
 ) -> Ran {
     let told = Told(format!("{options:?}"));
     let quiet = options.faults.is_empty();
@@ -153,8 +165,8 @@ fn run_drawn(
     let wires = wires(&root, &options, &shared, tamper);
     let fleet = wires.fleet.clone();
     let machine = machine(&options, &mut prng, wires, quorums);
-    let script = script(root.clone(), machine, shared.clone(), options, prng);
-    simulation.block_on(&root, script);
+    let (world, clients) = (root.clone(), shared.clone());
+    simulation.block_on(&root, async move { script(world, machine, clients, options, prng).await });
     fleet.dismiss();
     let mut ran = Ran {
         event_hash: simulation.event_hash(),
@@ -244,7 +256,8 @@ fn machine(
         frames: options.frames,
         mends: true,
         purge_pause: options.purge_pause,
-        lost_after: LOST_AFTER,
+        eviction: options.eviction,
+        lost_after: options.lost_after,
         upload_rest: options.workload.upload_rest,
         growth: options.growth,
     }

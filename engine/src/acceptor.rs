@@ -1,7 +1,7 @@
 //! What one drive knows of one key, and what it answers in the slot protocol: pure state, no I/O.
 //!
 //! Slots stand in ascending order. Below the head (the highest certified slot) nothing takes part in
-//! any decision any more. Two certified records at most are kept there until the head is settled: the
+//! any decision any more. Two certified records at most are kept there until the head is settled, or trimmed: the
 //! last settled one, the last whose payload is known to be whole everywhere, and the head's
 //! predecessor, so that whoever lost a race for its slot still learns who won it. Under a head that says
 //! "lost" the last settled one stays, until something is written. Everything above the head is undecided
@@ -154,6 +154,16 @@ impl KeyState {
         state.settled |= settled;
         self.trim();
         changed
+    }
+
+    /// Certifies a record and drops all that it supersedes, without settling it. See `Request::Trim`.
+    pub fn trim_below(&mut self, certificate: Certificate) {
+        self.certify(certificate, false);
+        let supersedes =
+            |state: &SlotState| state.holds(certificate) && state.record().kind() != Kind::Lost;
+        if self.slots.iter().any(supersedes) {
+            self.slots.retain(|state| state.slot >= certificate.slot);
+        }
     }
 
     /// Whether the key may be purged here by who saw it spent on all drives, with no slot above `newest`.

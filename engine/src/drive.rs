@@ -234,6 +234,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::Learn { epoch, key, slot, record, copy } => {
                 self.learn(epoch, key, slot, record, copy).await
             }
+            Request::Trim { key, certificate } => self.trim(key, certificate).await,
             Request::Abandon { epoch, key, slot, ballot } => {
                 self.abandon(epoch, key, slot, ballot).await
             }

@@ -16,7 +16,7 @@
 //! - how much there is of everything ([`counts`]).
 //!
 //! When the last record that names a payload goes, the payload is freed if that record was decided
-//! and is superseded by one that is settled. Otherwise (its operation lost the slot, or may still
+//! and is superseded by one that is settled or trimmed. Otherwise (its operation lost the slot, or may still
 //! be decided in another; or the payload was relocated) it becomes an orphan, and the layer above
 //! frees it once it has proved that nothing needs it. So it does where the record may be a version
 //! that is kept in a key of its own, which this drive has not learned.

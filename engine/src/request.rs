@@ -10,8 +10,9 @@ use crate::buffer::{Buffer, SharedBuffer};
 use crate::checksum::small_shard;
 use crate::error::Error;
 use crate::record::{Layout, Record};
+use crate::subset::DriveSet;
 use crate::units::{
-    Ballot, DriveId, Epoch, Incarnation, KEY_PREFIX_BYTES, Key, OperationId, PayloadId,
+    Ballot, DriveId, DriveIndex, Epoch, Incarnation, KEY_PREFIX_BYTES, Key, OperationId, PayloadId,
     SET_DRIVES_MAX, Slot,
 };
 use crate::usage::Usage;
@@ -92,6 +93,13 @@ pub enum Request {
         settled: bool,
         /// Of which this drive has a shard, and which the record does not name.
         listed: Vec<PayloadId>,
+    },
+    /// The record of `certificate` was decided and has enough durable shards to be acknowledged, but
+    /// some drives lack it. The drive drops the records that it supersedes and frees their payloads,
+    /// as it does when a record is settled. Answered like `Certify`.
+    Trim {
+        key: Key,
+        certificate: Certificate,
     },
     /// Forget what was accepted in `slot` below `ballot`: every drive of the set promised `ballot`
     /// and none can have seen it decided.
@@ -477,7 +485,18 @@ pub struct Member {
     pub voting: bool,
 }
 
+impl Member {
+    /// Takes the position of an offline drive that was removed from the map. No drive has this id.
+    pub const VACANT: Self = Self { drive: DriveId(0), voting: false };
+}
+
 impl SetMap {
+    /// The positions that are not vacant.
+    pub fn occupied(&self) -> DriveSet {
+        let members = (0..).map(DriveIndex).zip(&self.drives);
+        members.filter(|(_, member)| **member != Member::VACANT).map(|(drive, _)| drive).collect()
+    }
+
     pub fn drive_count(&self) -> usize {
         debug_assert!(self.drives.len() <= SET_DRIVES_MAX);
         self.drives.len()

@@ -303,10 +303,10 @@ impl Proposal {
         self.proposes_own()
     }
 
-    /// Whether every drive of the set has accepted, with its shards.
-    pub fn everywhere(&self) -> bool {
+    /// The drives that have accepted, with their shards.
+    pub fn complete_on(&self) -> DriveSet {
         let has = |answer: &Answer| matches!(answer, Answer::Accepted { has_shards: true });
-        self.answers.len() == self.ground.quorums.drives && self.answers.values().all(has)
+        self.answers.iter().filter(|(_, answer)| has(answer)).map(|(drive, _)| *drive).collect()
     }
 
     /// Whether a drive takes the key's bucket for one that is closing or gone.

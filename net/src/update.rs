@@ -229,10 +229,15 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
 
     /// After [`Outcome::Written`]: whether every drive of the set has the record and its shards.
     pub fn everywhere(&self) -> bool {
+        self.complete_on() == self.all()
+    }
+
+    /// After [`Outcome::Written`]: the drives that have the record and its shards.
+    pub fn complete_on(&self) -> DriveSet {
         match &self.stage {
-            Stage::Idle => false,
-            Stage::Proposing(proposal) => proposal.everywhere(),
-            Stage::Confirming(confirming) => confirming.holders == self.all(),
+            Stage::Idle => DriveSet::EMPTY,
+            Stage::Proposing(proposal) => proposal.complete_on(),
+            Stage::Confirming(confirming) => confirming.holders,
         }
     }
 

@@ -6,11 +6,13 @@
 
 mod alone;
 pub mod bay;
+pub mod comparison;
 mod console;
 mod door;
 pub mod drives;
 pub(crate) mod ending;
 mod errands;
+pub mod eviction;
 pub mod expiry;
 mod following;
 pub mod formation;
@@ -19,6 +21,7 @@ pub mod founding;
 pub(crate) mod frost;
 mod gather;
 pub mod growth;
+pub mod healing;
 pub mod host;
 mod hosts;
 mod lines;

@@ -49,7 +49,6 @@ pub use pools::growth::Walked;
 pub use pools::payload_home::Followed;
 pub use purge::{Purge, Purged};
 pub use repair::lost::LOST_AFTER;
-pub use repair::settle::Rested;
 pub use replication::{Amendment, Debt, Original, OwedRemoval, Owing, Subject, Sweep};
 pub use store::{ClassParity, Deployment, Place, Store};
 pub use tier::sweep::{Sweep as TierSweep, TierUsage};

@@ -9,7 +9,8 @@ use basalt_engine::drive::Drive;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
 use basalt_engine::units::SetIndex;
-use basalt_server::node::upkeep::{Seats, Upkeep};
+use basalt_server::node::healing::Healer;
+use basalt_server::node::upkeep::Seats;
 use basalt_server::object::Deletion;
 use basalt_tests::world::fleet;
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
@@ -149,12 +150,12 @@ fn full_drives_come_to_rest_and_are_made_whole_when_there_is_room() {
             join_all((number..number + 20).map(put)).await;
         }
         node.pass(60 * SECOND).await;
-        let mut upkeep =
-            Upkeep::new(node.store().for_records(), SetIndex(0), Seats::all_here(DRIVES));
+        let mut healer =
+            Healer::new(node.store().for_records(), SetIndex(0), Seats::all_here(DRIVES));
         let mut looks = Vec::new();
         for _ in 0..10 {
             node.pass(5 * SECOND).await;
-            looks.push(upkeep.look().await);
+            looks.push(healer.cycle().await);
         }
         assert!(looks.iter().all(|look| look.settled == 0), "it goes round in circles: {looks:?}");
         assert!(looks.iter().any(|look| look.full > 0), "nothing is told of it: {looks:?}");
@@ -164,6 +165,6 @@ fn full_drives_come_to_rest_and_are_made_whole_when_there_is_room() {
             deleted.expect("a full drive takes deletions");
         }
         node.pass(120 * SECOND).await;
-        assert_eq!(upkeep.look().await.unsettled, 0);
+        assert_eq!(healer.cycle().await.unsettled, 0);
     });
 }

@@ -61,13 +61,17 @@ pub struct Client {
 impl Client {
     pub async fn run(mut self) {
         for _ in 0..self.shared.options.operations {
-            let pause = self.prng.duration(Duration::ZERO..self.shared.options.pause);
-            self.runtime.sleep(pause).await;
+            self.pause().await;
             self.operate().await;
         }
     }
 
-    async fn operate(&mut self) {
+    pub(super) async fn pause(&mut self) {
+        let pause = self.prng.duration(Duration::ZERO..self.shared.options.pause);
+        self.runtime.sleep(pause).await;
+    }
+
+    pub(super) async fn operate(&mut self) {
         let weights = self.shared.options.weights.clone();
         let mut bucket = usize::from(self.prng.below(6) == 0 && weights.bucket > 0);
         if weights.versions > 0 && self.prng.below(4) == 0 {

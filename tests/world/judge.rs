@@ -130,6 +130,10 @@ impl Judge {
                 self.note_certificate(set, key, Some(*certificate));
                 (key, What::Other)
             }
+            Request::Trim { key, certificate } => {
+                self.note_certificate(set, key, Some(*certificate));
+                (key, What::Other)
+            }
             Request::Abandon { key, .. } => (key, What::Other),
             _ => return None,
         };

@@ -27,6 +27,7 @@ use super::decay::payload_blocks;
 use super::fleet;
 use super::mailbox::{Wire, Wires};
 use super::node::{JOURNAL_START, Machine, SEGMENTS_START};
+use super::story::Story;
 use super::streams::Weather;
 
 /// What may happen in a run.
@@ -136,6 +137,20 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
+    /// One that only starts the nodes.
+    pub fn idle(story: &Story, prng: Prng) -> Self {
+        Self {
+            runtime: story.world.clone(),
+            prng,
+            machine: story.machine.clone(),
+            shared: story.shared.clone(),
+            faults: Vec::new(),
+            interval: Duration::ZERO,
+            victims: Vec::new(),
+            misreads: Rc::default(),
+        }
+    }
+
     /// Does `count` things, then puts everything right.
     pub async fn run(mut self, count: usize) {
         for _ in 0..count {

@@ -20,7 +20,7 @@ use basalt_server::node::growth;
 use basalt_server::node::host::{Host, Sizes};
 use basalt_server::node::silence::Silences;
 use basalt_server::node::upkeep::{self, Seats, UploadRest};
-use basalt_server::node::{orphans, owners, purge, upgrade};
+use basalt_server::node::{comparison, eviction, healing, orphans, owners, purge, upgrade};
 use basalt_server::object::{ClassParity, Deployment, Store};
 
 use super::fleet::Process;
@@ -52,6 +52,8 @@ pub struct Machine {
     pub mends: bool,
     /// Between two rounds of the purge; `None`: sets get no generation, as during an upgrade.
     pub purge_pause: Option<Duration>,
+    /// When offline drives are removed from their set's map.
+    pub eviction: eviction::Limits,
     /// For how long a version is out of reach until it counts as lost.
     pub lost_after: Duration,
     /// Uploads that have rested for longer are ended.
@@ -69,9 +71,8 @@ pub struct Growth {
 
 /// What takes ten minutes outside.
 const MOUNTS_COME_LATE: Duration = Duration::from_secs(20);
-/// What takes a week and a day outside.
+/// What takes a week outside.
 const PACE: Pace = Pace { bytes_per_second: 64 << 20, pass: Duration::from_secs(20) };
-const COMPARE_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Machine {
     /// What the drive at `position` of a set takes: every third one has all of its index in memory.
@@ -200,19 +201,20 @@ impl Node {
             let nodes = machine.wires.fleet.seats.of_set(set);
             let seats = Seats::new(nodes, NodeIndex(self.number as u16));
             let (core, store) = (&self.cores[core], self.stores[core].for_records());
-            core.spawn(upkeep::settle_forever(store.clone(), set, seats.clone()));
+            core.spawn(healing::heal_forever(store.clone(), set, seats.clone()));
             core.spawn(orphans::sweep_forever(store.clone(), set, seats.clone()));
             core.spawn(upkeep::release_relocated_forever(store.clone(), set, seats.clone()));
             if machine.mends {
                 let (store, seats) = (store.clone(), seats.clone());
-                core.spawn(upkeep::even_out_forever(store, set, seats, COMPARE_INTERVAL));
+                core.spawn(comparison::compare_forever(store, set, seats, comparison::INTERVAL));
             }
             if let Some(pause) = machine.purge_pause {
                 let (store, seats, reach) =
                     (store.clone(), seats.clone(), Reach::new(machine.nodes()));
+                let limits = machine.eviction;
                 core.spawn(async move {
                     upgrade::finish(store.clone(), set, seats.clone(), reach, |_| true).await;
-                    purge::purge_forever(store, set, seats, pause).await;
+                    purge::purge_forever(store, set, seats, pause, limits).await;
                 });
             }
             if let Some(rest) = machine.upload_rest {

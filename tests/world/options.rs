@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use basalt_engine::sim::{Prng, WallSkew};
+use basalt_server::node::eviction::Limits;
 
 use super::clients::{Weights, Workload};
 use super::mailbox::Wire;
@@ -36,6 +37,9 @@ pub struct Options {
     pub hasty_operators: bool,
     /// See [`super::node::Machine::purge_pause`].
     pub purge_pause: Option<Duration>,
+    pub eviction: Limits,
+    /// See [`super::node::Machine::lost_after`].
+    pub lost_after: Duration,
 }
 
 impl Options {
@@ -73,6 +77,8 @@ impl Options {
             frames: false,
             growth: Growth::default(),
             hasty_operators: false,
+            eviction: Limits::default(),
+            lost_after: Duration::from_secs(20),
             purge_pause: [None, Some(500), Some(500), Some(2_000), Some(2_000)]
                 [prng.clone().index(5)]
             .map(Duration::from_millis),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
+use basalt_server::node::eviction::Limits;
 use basalt_server::node::host::Sizes;
 use basalt_server::object::error::SourceError;
 use basalt_server::object::{
@@ -41,6 +42,7 @@ pub struct Setting {
     pub latency: Latency,
     pub lost_after: Duration,
     pub purge_pause: Option<Duration>,
+    pub eviction: Limits,
     pub tamper: Option<Rc<dyn Tamper>>,
     /// Sets that are added later.
     pub growth: Growth,
@@ -58,6 +60,7 @@ impl Default for Setting {
             latency: Latency::default(),
             lost_after: Duration::from_secs(6 * 3600),
             purge_pause: Some(basalt_server::node::purge::PAUSE),
+            eviction: Limits::default(),
             tamper: None,
             growth: Growth::default(),
         }
@@ -108,6 +111,7 @@ pub fn tell<T: 'static>(
         frames: setting.frames,
         mends: true,
         purge_pause: setting.purge_pause,
+        eviction: setting.eviction,
         lost_after: setting.lost_after,
         upload_rest: None,
         growth,

@@ -149,6 +149,26 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         assert_eq!(appended, number, "nothing came between");
     }
 
+    /// Drops the records that a decided one supersedes. Nobody waits until that is durable.
+    pub(super) async fn trim(self: &Rc<Self>, key: Key, certificate: Certificate) -> Result<Reply> {
+        let bound = |state: &State| state.step_bound(&key, None, None);
+        let room = self.reserve(&Needs::key(&key), bound).await?;
+        let (mut mutation, number) = (Mutation::default(), self.journal.last() + 1);
+        {
+            let mut state = self.state.borrow_mut();
+            let updated = state.update(&key, &self.runtime, |state| state.trim_below(certificate));
+            if !updated.changed {
+                return Ok(Reply::Done);
+            }
+            mutation.push(&state.index.key_entry(&key));
+            push_freed(&mut mutation, &updated.freed);
+            state.release(updated.freed, number);
+        }
+        let appended = self.append(room, mutation, false);
+        assert_eq!(appended, number, "nothing came between");
+        Ok(Reply::Done)
+    }
+
     fn name_winner(&self, mut refused: Refused, key: &Key, slot: Slot) -> Refused {
         let state = self.state.borrow();
         refused.refusal = state.superseded.name_winner(refused.refusal, key, slot);

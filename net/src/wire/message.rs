@@ -26,8 +26,9 @@ use basalt_engine::request::{Reply, Request};
 /// The newest version of the messages, and the oldest that is still understood. Nodes that agree on one also decide
 /// by the same quorums: since 2, three quarters of 12 and 16 drives are enough at ballot 0. Since 3, who opens a
 /// bucket again claims its closing first. Since 4, nodes tell each other what operators look at. Since 5, drives tell how
-/// much buckets have. Since 6, maps have generations. Since 7, nodes tell each other events.
-pub const VERSION: u8 = 7;
+/// much buckets have. Since 6, maps have generations. Since 7, nodes tell each other events. Since 8, drives free
+/// superseded payloads while their set is degraded.
+pub const VERSION: u8 = 8;
 /// What all nodes speak once a map has a generation.
 pub const VERSION_OF_GENERATIONS: u8 = 6;
 pub const VERSION_OLDEST: u8 = 2;

@@ -4,10 +4,12 @@
 //! It looks at its place once a second: a drive whose directory was renamed, deleted or overwritten is
 //! fenced, and so is one that does not answer, unless that is no fault of its own ([`super::silence`]);
 //! one that comes back is opened again; what else stands there may join the set ([`joining`]).
+//! A drive that was opened answers only after a check that it is not an old copy ([`rollback`]).
 
 mod damage;
 mod joining;
 mod meter;
+mod rollback;
 mod scrub;
 
 use std::cell::{Cell, RefCell};
@@ -31,6 +33,7 @@ use crate::object::Store;
 use crate::object::repair::membership::{is_taken_for_voting, map_key};
 pub(crate) use meter::Measured;
 use meter::{Kind, Meter};
+use rollback::{Freshness, RollbackCheck, Screened};
 
 /// Naps for which what a drive has in memory is kept after it fell silent: a minute.
 const NAPS_KEPT: u32 = 240;
@@ -90,6 +93,7 @@ pub struct Host<B: Bay, R: Runtime> {
     read_again: RefCell<Weak<Drive<R, B::Storage>>>,
     /// The damaged drive that was closed to be salvaged.
     to_salvage: Cell<Option<DriveId>>,
+    rollback: RollbackCheck,
     meter: Meter,
 }
 
@@ -126,6 +130,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             empty_since: Cell::new(None),
             read_again: RefCell::default(),
             to_salvage: Cell::default(),
+            rollback: RollbackCheck::default(),
             meter: Meter::default(),
         })
     }
@@ -144,11 +149,11 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     /// that a crash left without the mark gets it now. Without, it would count for nothing, should all
     /// that have the mark be lost.
     pub async fn open(&self) -> Result<(), Error> {
-        self.open_under(None).await
+        self.open_under(None, Freshness::Unchecked).await
     }
 
     /// As [`Self::open`]; the drive takes over the map before it answers anything.
-    async fn open_under(&self, map: Option<SetMap>) -> Result<(), Error> {
+    async fn open_under(&self, map: Option<SetMap>, freshness: Freshness) -> Result<(), Error> {
         let storage = self.bay.open().await?;
         let drive =
             Drive::open_within(self.runtime.clone(), storage, self.sets, self.sizes.memory_bytes)
@@ -162,6 +167,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         self.was_open.set(true);
         self.has_warned.set(false);
         self.warn_earlier_releases(&drive);
+        self.rollback.reset(freshness);
         *self.state.borrow_mut() = State::Open(drive);
         Ok(())
     }
@@ -201,14 +207,27 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Answers a request within the call, where nothing has to be waited for.
-    pub fn serve(self: Rc<Self>, request: Request) -> Served {
+    pub fn serve(self: Rc<Self>, mut request: Request) -> Served {
         let unavailable =
             |reason| Served::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })));
         let Some(drive) = self.drive() else { return unavailable("the drive is down") };
         if self.is_candidate(&drive) && !asks_a_candidate(self.set, self.position, &request) {
             return unavailable("the drive has not joined its set");
         }
-        let kind = Kind::of(&request);
+        match self.screen(&drive, &mut request) {
+            Screened::Serve => {}
+            Screened::Refuse(reason) => return unavailable(reason),
+            Screened::Wait(checked) => {
+                return Served::Later(Box::pin(async move {
+                    let _ = checked.await;
+                    self.handle(request).await
+                }));
+            }
+        }
+        let (kind, is_change) = (Kind::of(&request), rollback::is_change(&request));
+        if is_change {
+            self.rollback.note_change();
+        }
         match drive.begin(request) {
             Begun::Answered(reply) => Served::Now(self.meter.answered(reply)),
             Begun::Until(pending) => Served::Later(Box::pin(async move {
@@ -220,6 +239,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             Begun::Later(request) => Served::Later(Box::pin(async move {
                 let _waits = self.meter.waits(kind, &self.runtime);
                 let reply = self.meter.answered(drive.handle_later(request).await);
+                // The watermark may have been raised while the request waited for its turn.
+                if is_change {
+                    self.rollback.note_change();
+                }
                 self.fence_if_failed(&drive);
                 reply
             })),
@@ -271,6 +294,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         patience: Duration,
         silences: Silences,
     ) {
+        self.runtime.spawn(self.clone().guard_against_rollback(store.clone()));
         loop {
             self.runtime.sleep(LOOK_INTERVAL).await;
             match self.drive() {
@@ -297,6 +321,12 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         self.warn_earlier_releases(drive);
         match self.probe(drive, silences).await {
             Ok(()) if drive.damaged().is_some() => self.look_after_damaged(drive, store, patience),
+            Ok(()) if self.rollback.is_out_of_date() => {
+                if let Err(reason) = self.demote(drive, store).await {
+                    self.warn_not_demoted(reason);
+                }
+            }
+            Ok(()) if self.rollback.is_unchecked() => {}
             Ok(()) if self.is_candidate(drive) => {
                 if let Err(error) = self.join(drive.id(), store).await {
                     tracing::warn!(drive = self.bay.name(), %error, "drive cannot join its set yet");
@@ -455,7 +485,7 @@ fn asks_a_candidate(set: SetIndex, position: DriveIndex, request: &Request) -> b
         }
         Request::Learn { key, .. } | Request::Certify { key, .. } => *key == map_key(set),
         Request::InstallMap { .. } | Request::Status => true,
-        _ => false,
+        request => rollback::reads_watermark(request),
     }
 }
 

@@ -18,8 +18,8 @@ use super::bay::LocalBay;
 use super::formation::{Plan, Step};
 use super::host::{Host, Sizes};
 use super::{
-    CoreServer, NodeConfig, NodePeers, Shared, expiry, forming, growth, orphans, purge, upgrade,
-    upkeep, vacancy,
+    CoreServer, NodeConfig, NodePeers, Shared, comparison, eviction, expiry, forming, growth,
+    healing, orphans, purge, upgrade, upkeep, vacancy,
 };
 use crate::object::bucket::SYSTEM_SET;
 use crate::object::{Deletion, Store};
@@ -116,12 +116,19 @@ pub(super) fn keep_up(
         let (peers, reach) = (peers.cloned(), shared.reach.clone());
         let all_speak = move |version| peers.as_ref().is_none_or(|peers| peers.all_speak(version));
         runtime.spawn(upgrade::finish(store.clone(), set, seats.clone(), reach, all_speak));
-        runtime.spawn(upkeep::settle_forever(store.clone(), set, seats.clone()));
-        runtime.spawn(purge::purge_forever(store.clone(), set, seats.clone(), purge::PAUSE));
+        runtime.spawn(healing::heal_forever(store.clone(), set, seats.clone()));
+        let limits = eviction::Limits::default();
+        runtime.spawn(purge::purge_forever(
+            store.clone(),
+            set,
+            seats.clone(),
+            purge::PAUSE,
+            limits,
+        ));
         runtime.spawn(orphans::sweep_forever(store.clone(), set, seats.clone()));
         runtime.spawn(upkeep::release_relocated_forever(store.clone(), set, seats.clone()));
-        let interval = upkeep::COMPARE_INTERVAL;
-        runtime.spawn(upkeep::even_out_forever(store.clone(), set, seats.clone(), interval));
+        let interval = comparison::INTERVAL;
+        runtime.spawn(comparison::compare_forever(store.clone(), set, seats.clone(), interval));
         runtime.spawn(growth::grow_forever(store.clone(), set, seats.clone()));
         let adjusted = Rc::clone(adjusted);
         let rest = move || adjusted.borrow().upload_rest;

@@ -125,6 +125,11 @@ async fn sweep<M: Mailbox, R: Runtime>(
     window: &mut Window,
 ) {
     let ripe = look(store, set, seats, window).await;
+    if !ripe.is_empty()
+        && let Err(error) = store.require_current(set).await
+    {
+        return tracing::debug!(set = set.0, %error, "orphans stay for now");
+    }
     let (mut freed, mut renewal) = (0, Renewal::default());
     for ripe in ripe.chunks(IN_FLIGHT) {
         // Some stay for long: an upload may have chosen a part that was overwritten since. The map is not renewed

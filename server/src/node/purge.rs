@@ -10,6 +10,7 @@ use basalt_engine::seam::Runtime;
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
 
+use super::eviction::{Eviction, Limits};
 use super::upkeep::{Seats, has_first_that_answers};
 use crate::object::{Purge, Store};
 
@@ -24,7 +25,9 @@ pub async fn purge_forever<M: Mailbox, R: Runtime>(
     set: SetIndex,
     seats: Seats,
     pause: Duration,
+    limits: Limits,
 ) {
+    let mut eviction = Eviction::new(set, limits);
     let mut purge = Purge::new(&store, set);
     let mut looks_left = LOOKS;
     loop {
@@ -34,8 +37,15 @@ pub async fn purge_forever<M: Mailbox, R: Runtime>(
             continue;
         }
         looks_left = LOOKS;
-        if store.muster(set).await.missing > 0 || !has_first_that_answers(&store, set, &seats).await
-        {
+        let missing = store.muster(set).await.missing;
+        let vacant = seats.count() - store.occupied(set).len();
+        let is_in_charge = has_first_that_answers(&store, set, &seats).await;
+        if missing > vacant && is_in_charge {
+            eviction.check(&store).await;
+            continue;
+        }
+        eviction.reset();
+        if !is_in_charge {
             continue;
         }
         match purge.round().await {

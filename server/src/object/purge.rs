@@ -87,7 +87,7 @@ impl<M: Mailbox, R: Runtime> Purge<M, R> {
         }
     }
 
-    /// Needs every drive of the set. Where nothing is spent the map stays as it is.
+    /// Needs every drive in the map. Where nothing is spent the map stays as it is.
     pub async fn round(&mut self) -> Result<Purged> {
         let (store, set) = (self.store.clone(), self.set);
         let mut purged = Purged::default();
@@ -98,6 +98,7 @@ impl<M: Mailbox, R: Runtime> Purge<M, R> {
         if generation == 0 || store.may_move().await? {
             return Ok(purged);
         }
+        store.require_current(set).await?;
         // What a round has left that did not come to its end.
         purged.keys += self.purge_expired().await?;
         for space in 0..SPACES.len() {
@@ -203,7 +204,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(now.sets() < self.sets().count() || !now.moves().is_empty() || now.begun().is_some())
     }
 
-    /// What every drive of the set answers, while all of them vote and the map is of `generation`.
+    /// What every drive in the map answers, while all of them vote and the map is of `generation`.
     async fn ask_all<T>(
         &self,
         set: SetIndex,
@@ -215,6 +216,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             if self.generation(set) != generation {
                 break;
             }
+            let members = self.occupied(set);
             let requests =
                 self.voting_drives(set).iter().map(|drive| (drive, request(self.epoch(set))));
             let mut replies = self.mailbox().send(set, requests.collect());
@@ -230,7 +232,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                     reply => answers.extend(take(reply).map(|answer| (drive, answer))),
                 }
             }
-            match (self.drive_count(set) - answers.len()) as u32 {
+            match (members.len() - answers.len()) as u32 {
                 0 => return Ok(answers),
                 _ if !refusing.is_empty() => self.bring_map(set, refusing).await,
                 short_by => {

@@ -90,6 +90,8 @@ struct Core<M, R> {
     homes: Homes,
     /// Places where a drive stands that waits to join its set, for each set.
     candidates: RefCell<Vec<DriveSet>>,
+    /// When the drives of each set were last found not to be out of date.
+    confirmed_current: Vec<Cell<Option<Moment>>>,
     /// The incarnations that buckets had when they were looked at last. Nothing goes through them in
     /// order.
     buckets: RefCell<AHashMap<String, Known>>,
@@ -165,6 +167,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             has_waited_in_vain: Cell::new(false),
             homes,
             candidates: RefCell::new(vec![DriveSet::EMPTY; sets]),
+            confirmed_current: vec![Cell::new(None); sets],
             buckets: RefCell::default(),
             windows: RefCell::default(),
             missed: RefCell::default(),
@@ -312,7 +315,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(Spread { set, drives, parity, data, first_drive: place.first_drive.0, down })
     }
 
-    pub(super) fn parity(&self, set: SetIndex, class: StorageClass) -> u8 {
+    pub(crate) fn parity(&self, set: SetIndex, class: StorageClass) -> u8 {
         let parity = self.core.parity.borrow()[usize::from(set.0)];
         match class {
             StorageClass::Standard => parity.standard,
@@ -391,6 +394,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         maps[usize::from(set.0)].drives[usize::from(drive.0)].voting && !candidates.contains(drive)
     }
 
+    /// The positions of the set that are not vacant.
+    pub(crate) fn occupied(&self, set: SetIndex) -> DriveSet {
+        self.core.maps.borrow()[usize::from(set.0)].occupied()
+    }
+
     /// The drives that vote.
     pub(super) fn voting_drives(&self, set: SetIndex) -> DriveSet {
         let maps = self.core.maps.borrow();
@@ -434,6 +442,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         tracing::debug!(set = set.0, drive = drive.0, %payload, "shard is wrong");
         let request = Request::DoubtShard { payload, key: key.clone() };
         drop(self.core.mailbox.send(set, vec![(drive, request)]));
+    }
+
+    pub(super) fn confirmed_current(&self, set: SetIndex) -> &Cell<Option<Moment>> {
+        &self.core.confirmed_current[usize::from(set.0)]
     }
 
     pub(super) fn missed(&self) -> &RefCell<Missed> {

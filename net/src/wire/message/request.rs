@@ -163,6 +163,11 @@ pub(super) enum Request {
         after: Option<u64>,
         limit: u32,
     },
+    // Since version 8.
+    Trim {
+        key: Bytes,
+        certificate: Certificate,
+    },
 }
 
 #[derive(Archive, Serialize)]
@@ -191,6 +196,15 @@ impl Request {
                 if version < 6 =>
             {
                 Self::Status
+            }
+            // An older node frees what was superseded when the record is settled.
+            From::Trim { key, certificate } if version < 8 => {
+                let certify =
+                    From::Certify { key, certificate, settled: false, listed: Vec::new() };
+                Self::pack(version, certify, payload)
+            }
+            From::Trim { key, certificate } => {
+                Self::Trim { key: pack_key(&key), certificate: certificate.into() }
             }
             From::Digest { key, payload } => Self::Digest { key: pack_key(&key), payload },
             From::Prepare { epoch, key, slot, ballot, base } => Self::Prepare {
@@ -359,6 +373,9 @@ impl ArchivedRequest {
                 settled: *settled,
                 listed: payloads(listed),
             },
+            Self::Trim { key: of, certificate } => {
+                To::Trim { key: key(of)?, certificate: certificate.get()? }
+            }
             Self::Abandon { epoch, key: of, slot, ballot } => To::Abandon {
                 epoch: Epoch(epoch.to_native()),
                 key: key(of)?,

@@ -119,6 +119,7 @@ pub(in crate::wire) fn requests() -> Vec<Request> {
         Request::Spent { epoch, after: Some(key("b")), limit: 10 },
         Request::Purge { epoch, keys: vec![(key("a"), slot), (key("b"), slot.next())] },
         Request::Closed { after: Some(Incarnation(7)), limit: 11 },
+        Request::Trim { key: key("a"), certificate: BASE },
     ]
 }
 

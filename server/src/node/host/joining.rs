@@ -20,7 +20,7 @@ use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveId, Epoch};
 use basalt_net::mailbox::Mailbox;
 
-use super::{Bay, Host};
+use super::{Bay, Freshness, Host};
 use crate::node::formation::Identity;
 use crate::node::vacancy::Vacancy;
 use crate::object::Store;
@@ -57,7 +57,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             return Ok(());
         }
         // It says nothing by a map in which it still votes.
-        self.open_under(Some(map)).await.map_err(|error| text(&error))?;
+        self.open_under(Some(map), Freshness::Current).await.map_err(|error| text(&error))?;
         self.join(identity.drive, store).await.map_err(|error| text(&error))
     }
 
@@ -69,18 +69,14 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     ) -> Result<(), String> {
         let text = |error: &dyn std::fmt::Display| {
             format!(
-                "it is from before its set purged deleted keys, and cannot join anew: {error}. Bring \
-                 the other drives back. If they are all there and half of the set says this, put an \
-                 empty drive in the place of one of that half only, keep the old one, and run \
-                 `basalt replace` on that place. If more say it, restore all drives from one moment"
+                "it is older than the last purge of deleted keys, and cannot be healed yet: {error}. Bring \
+                 the other drives online. If more than half of the set's drives are out of date, restore \
+                 all of them from one point in time"
             )
         };
         let Muster { missing, deciding_without, .. } = store.muster(self.set).await;
         if missing > deciding_without {
-            return Err(text(&"too few others answer"));
-        }
-        if store.map(self.set).drives.contains(&Member { drive, voting: true }) {
-            self.join(drive, store).await.map_err(|error| text(&error))?;
+            return Err(text(&"too few other drives are current"));
         }
         tracing::warn!(
             drive = self.bay.name(),
@@ -88,7 +84,11 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             "drive is from before deleted keys were purged: it keeps its shards, and gets its \
              records anew from the others"
         );
-        self.open_under(Some(store.map(self.set))).await.map_err(|error| text(&error))?;
+        let map = store.map(self.set);
+        if map.drives.contains(&Member { drive, voting: true }) {
+            return self.open_under(None, Freshness::OutOfDate).await.map_err(|error| text(&error));
+        }
+        self.open_under(Some(map), Freshness::Current).await.map_err(|error| text(&error))?;
         self.join(drive, store).await.map_err(|error| text(&error))
     }
 
@@ -129,7 +129,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let drive = DriveId(self.runtime.random_u128());
         self.format(drive, store.map(self.set)).await.map_err(|error| text(&error))?;
-        self.open().await.map_err(|error| text(&error))?;
+        self.open_under(None, Freshness::Current).await.map_err(|error| text(&error))?;
         self.join(drive, store).await.map_err(|error| text(&error))
     }
 
@@ -142,7 +142,16 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         store: &Store<M, R>,
     ) -> Result<(), crate::object::Error> {
         let map = store.join(self.set, self.position, drive).await?;
-        store.install(self.set, &map).await?;
+        self.announce_joined(&map, store).await
+    }
+
+    /// Installs the map in which the drive has joined.
+    pub(super) async fn announce_joined<M: Mailbox>(
+        &self,
+        map: &SetMap,
+        store: &Store<M, R>,
+    ) -> Result<(), crate::object::Error> {
+        store.install(self.set, map).await?;
         tracing::info!(
             drive = self.bay.name(),
             set = self.set.0,

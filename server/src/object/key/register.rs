@@ -224,7 +224,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let (outcome, asked) = self.run_write(set, &key, &mut update, &mut unnamed).await?;
             match outcome {
                 Outcome::Written(slot) => {
-                    self.spread_certificate(set, key, own.record.form(), update, asked);
+                    self.spread_certificate(set, key, own.record.clone(), update, asked);
                     return Ok(Some((slot, own.record)));
                 }
                 Outcome::Refused(head) => {
@@ -309,8 +309,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let (outcome, asked) = self.run_write(set, key, &mut update, &mut unnamed).await?;
             match outcome {
                 Outcome::Written(slot) => {
-                    let form = own.record.form();
-                    self.spread_certificate(set, key.clone(), form, update, asked);
+                    self.spread_certificate(set, key.clone(), own.record.clone(), update, asked);
                     if is_null {
                         self.end_replaced_null_in_background(set, key.clone(), slot);
                     }
@@ -414,7 +413,6 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         mut found: Found,
         wish: impl Fn(Option<&Head>) -> Wish + 'static,
     ) -> Result<()> {
-        let form = record.form();
         let (own, wish) = (Value { record, copy: None }, Rc::new(wish));
         let mut has_waited = false;
         for _ in 0..MAPS_MAX {
@@ -425,7 +423,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 self.run_write(set, key, &mut update, &mut Unnamed::nothing()).await?;
             match outcome {
                 Outcome::Written(_) => {
-                    self.spread_certificate(set, key.clone(), form, update, asked);
+                    self.spread_certificate(set, key.clone(), own.record, update, asked);
                     return Ok(());
                 }
                 Outcome::Nothing | Outcome::Refused(_) => return Ok(()),
@@ -451,7 +449,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         set: SetIndex,
         key: Key,
-        form: PayloadForm,
+        record: Record,
         mut update: Update<J>,
         mut asked: Asked,
     ) where
@@ -473,9 +471,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                     store.certify_in_background(set, key.clone(), certificate);
                 }
             }
-            // Nobody was asked for the shards of the parts that a manifest lists.
-            let settled = update.everywhere() && form != PayloadForm::Manifest;
-            store.certify(set, &key, certificate, settled).await;
+            store.certify_written(set, &key, certificate, &record, update.complete_on()).await;
             if update.met_closed()
                 && let Err(error) = store.open_again(&key).await
             {

@@ -72,7 +72,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             // Whoever else is writing the same shard, late or to settle it, may spoil an attempt.
             for _ in 0..MAKING_UP_ATTEMPTS {
                 let completed = store.complete_shards(set, &key, &record, &payloads, &drives).await;
-                if completed.drives == drives.len() || !completed.is_readable || completed.is_full {
+                if completed.drives.len() == drives.len()
+                    || !completed.is_readable
+                    || completed.is_full
+                {
                     break;
                 }
                 store.runtime().sleep(MAKING_UP_PAUSE).await;

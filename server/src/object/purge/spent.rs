@@ -69,7 +69,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let is_within = |entry: &ScanEntry| {
             entry.key.space() == after.space() && next.as_ref().is_none_or(|end| entry.key <= *end)
         };
-        let all = DriveSet::all(self.drive_count(set));
+        let all: DriveSet = pages.iter().map(|(drive, _)| *drive).collect();
         let mut told = BTreeMap::new();
         for (drive, (entries, _)) in pages {
             for ScanEntry { key, slot, certified, .. } in entries.into_iter().take_while(is_within)

@@ -1,6 +1,6 @@
 //! A turn: from one steady generation of a set to the next, by two maps.
 //!
-//! Invariants: a generation is raised only when every drive votes and has the present one durably. The next steady one
+//! Invariants: a generation is raised only when every drive in the map votes and has the present one durably. The next steady one
 //! comes only when every slot is decided in which a drive holds a record that would bring a key to life in the former.
 
 use std::collections::BTreeSet;

@@ -14,7 +14,9 @@ use basalt_engine::request::{Digest, RangeHash, Reply, Request, ScanEntry};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
+use futures_util::stream::{self, StreamExt};
 
+use super::settle::IN_FLIGHT;
 use crate::object::error::{Error, Result};
 use crate::object::store::Store;
 
@@ -25,6 +27,8 @@ const SHORT_RANGE_KEYS: u32 = 32;
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// After a range there is a rest so many times as long as it took: whatever clients want comes first.
 const MAKE_WAY: u32 = 3;
+/// How long a comparison runs before its position is saved.
+const COMPARE_FOR: Duration = Duration::from_secs(60);
 
 /// What the drives that answered tell of one key: its newest slot, and whether it is settled there, with its
 /// shards; `None` where a drive does not know the key.
@@ -173,13 +177,18 @@ impl Differences {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Settles the keys of a set that its drives hold differently while each of them is content. Answers
-    /// how many there were.
-    pub async fn even_out(&self, set: SetIndex) -> Result<usize> {
-        let (mut walk, mut settled) = (Differences::new(set, None), 0);
-        loop {
+    /// Settles the keys after `after` that the drives hold differently although none lists them as unsettled, for about
+    /// a minute. Returns how many there were, and the key after which to continue; `None` at the end.
+    pub(crate) async fn compare_for_a_while(
+        &self,
+        set: SetIndex,
+        after: Option<Key>,
+    ) -> Result<(usize, Option<Key>)> {
+        let (mut walk, mut settled) = (Differences { after, ..Differences::new(set, None) }, 0);
+        let end = self.runtime().now().plus(COMPARE_FOR);
+        while self.runtime().now() < end {
             let began = self.runtime().now();
-            let Some(mut keys) = walk.next(self).await? else { return Ok(settled) };
+            let Some(mut keys) = walk.next(self).await? else { break };
             let took = self.runtime().now().since(began);
             if !keys.is_empty() {
                 self.runtime().clone().sleep(LOOK_AGAIN).await;
@@ -191,9 +200,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
             }
             settled += lasting.len();
-            self.settle_all(set, &lasting).await;
+            let settle = |key| async move {
+                if let Err(error) = self.settle_key(set, &key).await {
+                    tracing::warn!(set = set.0, ?key, %error, "drives hold a key differently; not healed yet");
+                }
+            };
+            stream::iter(lasting).for_each_concurrent(IN_FLIGHT, settle).await;
             self.runtime().clone().sleep(took * MAKE_WAY).await;
         }
+        Ok((settled, walk.after))
     }
 
     /// What the drives that `told` something tell now.

@@ -39,6 +39,8 @@ use crate::object::version::{Which, archived_in};
 
 /// For how long a version has to be out of reach, though all drives answer, until it counts as lost.
 pub const LOST_AFTER: Duration = Duration::from_secs(6 * 3600);
+/// For how long an object with too many corrupt shards keeps a new drive from voting.
+const CORRUPT_AFTER: Duration = Duration::from_secs(600);
 /// Records that are kept in mind; the others wait for their turn.
 const MISSED_MAX: usize = 65_536;
 
@@ -124,12 +126,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(true)
     }
 
-    /// Whether that record of the key cannot be had back from the drives that are there.
+    /// Whether that record of the key cannot be had back from the drives that are there: its shards are missing, or
+    /// have been corrupt for too long to blame a passing read error.
     pub(in crate::object) fn is_gone(&self, set: SetIndex, key: &Key, head: &Head) -> bool {
         let missed = self.missed().borrow();
         let known = missed.0.get(&(set, key.clone()));
         known.is_some_and(|known| {
-            known.is_gone && known.what.is_same(&Suspicion::of(head, Epoch(0)))
+            let has_lasted = self.runtime().now().since(known.since) >= CORRUPT_AFTER;
+            (known.is_gone || has_lasted) && known.what.is_same(&Suspicion::of(head, Epoch(0)))
         })
     }
 

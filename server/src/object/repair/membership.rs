@@ -6,6 +6,8 @@
 //! to the newcomer ([`super::refill`]); only after that a next map lets it vote. An empty repair queue proves
 //! nothing; the compare does.
 
+use std::time::Duration;
+
 use basalt_engine::request::{Member, Reply, Request, SetMap};
 use basalt_engine::seam::Runtime;
 use basalt_engine::subset::DriveSet;
@@ -74,6 +76,43 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             deciding_without: members.len() - self.quorums(set).read,
             majority_without: members.len() - self.quorums(set).accept,
         }
+    }
+
+    /// Sends a request to each of `drives`, and returns the replies that arrive `within` that time.
+    pub(crate) async fn poll(
+        &self,
+        set: SetIndex,
+        drives: DriveSet,
+        within: Duration,
+        request: impl Fn() -> Request,
+    ) -> Vec<(DriveIndex, Reply)> {
+        let mut answers = Vec::new();
+        if drives.is_empty() {
+            return answers;
+        }
+        let requests = drives.iter().map(|drive| (drive, request())).collect();
+        let mut replies = self.mailbox().send(set, requests);
+        let deadline = self.runtime().now().plus(within);
+        while let Some(answer) = self.next_before(&mut replies, deadline).await {
+            answers.push(answer);
+        }
+        answers
+    }
+
+    /// Removes offline drives from the map, if a write quorum of voting drives remains. A drive that returns joins like
+    /// one that was replaced.
+    pub(crate) async fn vacate(&self, set: SetIndex, positions: DriveSet) -> Result<()> {
+        let needed = self.quorums(set).accept;
+        let vacate = |map: &mut SetMap| {
+            positions.iter().for_each(|at| map.drives[usize::from(at.0)] = Member::VACANT);
+            let voting = map.drives.iter().filter(|member| member.voting).count();
+            match needed.saturating_sub(voting) as u32 {
+                0 => Ok(()),
+                short_by => Err(Error::Unavailable { set, action: "remove a drive", short_by }),
+            }
+        };
+        let map = self.change_map(set, vacate).await?;
+        self.install(set, &map).await.map(drop)
     }
 
     /// Decides a map in which `drive`, not voting, has the place `position`. What stands there now is

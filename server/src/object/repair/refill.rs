@@ -19,15 +19,14 @@ use basalt_net::proposer::copy_for;
 use futures_util::stream::{self, StreamExt};
 
 use super::differences::{Differences, Told, rest_of};
-use super::settle::{IN_FLIGHT, Settled};
+use super::settle::{LARGE_IN_FLIGHT_MAX, Settled};
 use crate::object::error::Result;
 use crate::object::key::asking::STEP_DEADLINE;
 use crate::object::store::Store;
 
 /// Records that are handed on at the same time: they are small, and share the flushes of the new drive.
 const RECORDS_IN_FLIGHT: usize = 64;
-/// A compare that finds more keys than these lacking is begun anew; others are looked at again, for so
-/// long and at this distance.
+/// So many keys that the newcomer lacks are tried again at the end of a compare, for this long and at this interval.
 const LACKING_MAX: usize = 1_000;
 const LOOK_AGAIN_FOR: Duration = Duration::from_secs(20);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
@@ -73,17 +72,16 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             compared.brought += keys.len() as u64;
             let unsettled = self.hand_on_settled(set, newcomer, keys).await;
             lacking.extend(self.bring(set, newcomer, unsettled).await);
-            compared.lacking = lacking.len() as u64;
-            if lacking.len() > LACKING_MAX {
-                return Ok(compared);
-            }
+            // Keys that cannot be brought now do not keep the drive from getting those behind them.
+            compared.lacking += lacking.len().saturating_sub(LACKING_MAX) as u64;
+            lacking.truncate(LACKING_MAX);
         }
         let give_up = self.runtime().now().plus(LOOK_AGAIN_FOR);
         while !lacking.is_empty() && self.runtime().now() < give_up {
             self.runtime().clone().sleep(LOOK_AGAIN).await;
             lacking = self.bring(set, newcomer, lacking).await;
         }
-        compared.lacking = lacking.len() as u64;
+        compared.lacking += lacking.len() as u64;
         Ok(compared)
     }
 
@@ -108,7 +106,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
             }
         });
-        completed.buffer_unordered(IN_FLIGHT).filter_map(std::future::ready).collect().await
+        let completed = completed.buffer_unordered(self.refill_concurrency(set));
+        completed.filter_map(std::future::ready).collect().await
+    }
+
+    /// The sizes of the objects are not known in advance: all count as large.
+    fn refill_concurrency(&self, set: SetIndex) -> usize {
+        self.healing_concurrency(set).min(LARGE_IN_FLIGHT_MAX)
     }
 
     /// Gives the newcomer a record, and the copy that travels with it, if that is all there is of it.
@@ -169,7 +173,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let drives = BTreeSet::from([newcomer]);
         let completed = self.complete_shards(set, key, record, &payloads, &drives).await;
         let listed = payloads.get(record.payload_count()..).unwrap_or_default();
-        completed.drives == 1 && self.teach_newcomer(set, newcomer, key, head, listed).await
+        completed.drives.contains(newcomer)
+            && self.teach_newcomer(set, newcomer, key, head, listed).await
     }
 
     /// Has the newcomer learn a record that all others have settled, and call it settled as well. Answers whether
@@ -228,7 +233,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             });
             (!is_there).then_some(key)
         });
-        let brought = stream::iter(bringing).buffer_unordered(IN_FLIGHT);
+        let brought = stream::iter(bringing).buffer_unordered(self.refill_concurrency(set));
         brought.filter_map(std::future::ready).collect().await
     }
 

@@ -5,6 +5,7 @@
 //! Each step may be repeated, and stopping anywhere loses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use basalt_engine::generation::has_expired;
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
@@ -13,8 +14,9 @@ use basalt_engine::seam::Runtime;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
+use basalt_net::pace::Work;
 use basalt_net::proposer::copy_for;
-use futures_util::stream::{self, StreamExt};
+use basalt_net::quorum::shards_to_acknowledge_degraded;
 
 use crate::object::error::{Error, Result};
 use crate::object::payload::rebuild::rebuild_shards;
@@ -41,19 +43,23 @@ pub enum Settled {
 /// Keys of a set that are settled at the same time by one who has many.
 pub(in crate::object) const IN_FLIGHT: usize = 8;
 
-/// What became of keys.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Rested {
-    /// Keys that are at rest.
-    pub settled: usize,
-    /// Keys that a drive has no room for.
-    pub full: usize,
+/// The most keys that a node heals at the same time in one set, and the most large objects among them.
+const HEALING_CONCURRENCY_MAX: usize = 128;
+pub(crate) const LARGE_IN_FLIGHT_MAX: usize = 2 * IN_FLIGHT;
+/// The response time of drives up to which healing works on [`IN_FLIGHT`] keys at a time.
+const UNLOADED_RESPONSE: Duration = Duration::from_millis(4);
+
+/// Cores and drives serve requests in order of arrival, so a task's share is its share of the requests in flight.
+/// As clients lengthen the queues, healing sends more requests at once, in proportion, and so keeps its rate.
+fn concurrency_at(response: Duration) -> usize {
+    let scaled = IN_FLIGHT as u128 * response.as_micros() / UNLOADED_RESPONSE.as_micros();
+    (scaled as usize).clamp(IN_FLIGHT, HEALING_CONCURRENCY_MAX)
 }
 
 /// What became of the shards of a record.
 pub(in crate::object) struct Completed {
     /// Drives that have everything.
-    pub drives: usize,
+    pub drives: DriveSet,
     /// No rebuilding failed for want of shards.
     pub is_readable: bool,
     /// A drive has no room for its shard.
@@ -85,22 +91,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         settled
     }
 
-    /// Settles keys, some at a time.
-    pub async fn settle_all(&self, set: SetIndex, keys: &[Key]) -> Rested {
-        let settling = keys.iter().map(|key| async move { (key, self.settle_key(set, key).await) });
-        let mut settling = stream::iter(settling).buffer_unordered(IN_FLIGHT);
-        let mut rested = Rested::default();
-        while let Some((key, result)) = settling.next().await {
-            match result {
-                Ok(Settled::Fully | Settled::Absent) => rested.settled += 1,
-                Ok(Settled::OnLiveDrives) => {}
-                Err(error) => {
-                    rested.full += usize::from(matches!(error, Error::Full { .. }));
-                    tracing::debug!(set = set.0, ?key, %error, "key not settled yet");
-                }
-            }
-        }
-        rested
+    /// How many keys a node heals at the same time.
+    pub fn healing_concurrency(&self, set: SetIndex) -> usize {
+        concurrency_at(self.patience(set, Work::Look))
     }
 
     async fn settle_head(&self, set: SetIndex, key: &Key) -> Result<Settled> {
@@ -134,12 +127,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let (mut is_readable, mut is_full) = (false, false);
         if let Some(payloads) = payloads {
             let completed = self.complete_shards(set, key, &record, &payloads, &taught).await;
-            if completed.drives == drives {
-                let certificate = Certificate { slot, operation: record.operation() };
+            let certificate = Certificate { slot, operation: record.operation() };
+            let needed = self.drives_to_settle(set, &record);
+            if needed.is_subset(completed.drives) {
                 let listed = payloads.get(record.payload_count()..).unwrap_or_default();
-                let drives = DriveSet::all(drives);
-                self.certify_settled(set, drives, key, certificate, listed).await?;
+                self.certify_settled(set, needed, key, certificate, listed).await?;
                 return Ok(Settled::Fully);
+            }
+            if self.is_durable_on(set, completed.drives, &payloads) {
+                self.trim(set, key, certificate).await;
             }
             (is_readable, is_full) = (completed.is_readable, completed.is_full);
         }
@@ -148,6 +144,16 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return Box::pin(self.settle_head(set, key)).await;
         }
         if is_full { Err(Error::Full { set }) } else { Ok(Settled::OnLiveDrives) }
+    }
+
+    /// Whether a write of these payloads would be acknowledged if only `drives` had its record and shards.
+    fn is_durable_on(&self, set: SetIndex, drives: DriveSet, payloads: &[Layout]) -> bool {
+        let is_durable = |layout: &Layout| {
+            let shards = drives.iter().filter(|drive| layout.shard_of(drive.0).is_some()).count();
+            shards >= shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards)
+        };
+        let mut here = payloads.iter().filter(|layout| layout.set == set.0);
+        drives.len() >= self.quorums(set).accept && here.all(is_durable)
     }
 
     /// Has nothing of a key left that may still be decided. Every voting drive has to say so: one alone may know
@@ -290,7 +296,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
             }
         }
-        Completed { drives: complete.len(), is_readable, is_full }
+        Completed { drives: complete.into_iter().collect(), is_readable, is_full }
     }
 
     /// The payloads that `record` asks of drives: first its own, then those that its manifest lists.
@@ -339,66 +345,6 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             }
         }
         missing
-    }
-
-    /// Spreads a certificate; with `settled`, every drive has everything that its record names.
-    pub(in crate::object) async fn certify(
-        &self,
-        set: SetIndex,
-        key: &Key,
-        certificate: Certificate,
-        settled: bool,
-    ) {
-        let drives = DriveSet::all(self.mailbox().drive_count(set));
-        // A drive that does not hear of it settles the key anew.
-        let _ = self.certify_on(set, drives, key, certificate, settled, &[]).await;
-    }
-
-    /// Tells `drives` that every drive has everything that the record names, and what its
-    /// manifest has `listed`. Fails where one of them does not take it.
-    pub(in crate::object) async fn certify_settled(
-        &self,
-        set: SetIndex,
-        drives: DriveSet,
-        key: &Key,
-        certificate: Certificate,
-        listed: &[Layout],
-    ) -> Result<()> {
-        self.certify_on(set, drives, key, certificate, true, listed).await
-    }
-
-    async fn certify_on(
-        &self,
-        set: SetIndex,
-        drives: DriveSet,
-        key: &Key,
-        certificate: Certificate,
-        settled: bool,
-        listed: &[Layout],
-    ) -> Result<()> {
-        let request = |drive: DriveIndex| {
-            let is_here =
-                |layout: &&Layout| layout.set == set.0 && layout.shard_of(drive.0).is_some();
-            let here = listed.iter().filter(is_here);
-            let listed = here.map(|layout| layout.payload).collect();
-            (drive, Request::Certify { key: key.clone(), certificate, settled, listed })
-        };
-        let requests = drives.iter().map(request).collect();
-        let mut replies = self.mailbox().send(set, requests);
-        let mut lacking = drives;
-        while let Some((drive, reply)) = replies.next().await {
-            match reply {
-                Reply::Done => lacking.remove(drive),
-                Reply::Failed(basalt_engine::Error::Full { .. }) => {
-                    return Err(Error::Full { set });
-                }
-                _ => {}
-            }
-        }
-        match lacking.len() as u32 {
-            0 => Ok(()),
-            short_by => Err(Error::Unavailable { set, action: "take a certificate", short_by }),
-        }
     }
 
     /// What `drive` has staged and no record of it names.

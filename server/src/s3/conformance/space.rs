@@ -23,7 +23,11 @@ const VERSIONS: &[u8] =
 fn world(mib: u64) -> World {
     let store = TestStore::with_drives(1, NOW_MS.cast_signed(), 1, BlockCount(mib << 8));
     let world = World::over(store, false, |_| {});
-    world.runtime.spawn(upkeep::settle_forever(world.store.clone(), SET, Seats::all_here(4)));
+    world.runtime.spawn(crate::node::healing::heal_forever(
+        world.store.clone(),
+        SET,
+        Seats::all_here(4),
+    ));
     world.runtime.spawn(orphans::sweep_forever(world.store.clone(), SET, Seats::all_here(4)));
     put(&world, "/bucket", b"");
     world
@@ -145,7 +149,11 @@ fn is_repaired_on_full_drives(write: impl FnOnce(&World)) {
         other => panic!("{other:?}"),
     };
     assert!(unsettled());
-    world.runtime.spawn(upkeep::settle_forever(world.store.clone(), SET, Seats::all_here(4)));
+    world.runtime.spawn(crate::node::healing::heal_forever(
+        world.store.clone(),
+        SET,
+        Seats::all_here(4),
+    ));
     world.simulation.run_for(MINUTES);
     assert!(!unsettled());
 }

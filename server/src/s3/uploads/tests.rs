@@ -8,7 +8,7 @@ use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
-use crate::node::upkeep::{Seats, Upkeep};
+use crate::node::upkeep::Seats;
 use crate::object::repair::settle::Settled;
 use crate::object::{Body, ObjectInfo, Span, Swept};
 use crate::s3::testing::world::{Response, World, bytes, crc32, etag, payloads, refused, world};
@@ -253,8 +253,7 @@ fn release(world: &World) -> usize {
     let store = world.store.clone();
     world.simulation.block_on(&world.runtime, async move {
         let seats = Seats::all_here(store.mailbox().drive_count(SET));
-        let mut upkeep = Upkeep::new(store.clone(), SET, seats.clone());
-        while upkeep.look().await.unsettled > 0 {}
+        crate::object::testing::settle_all(&store).await;
         let released = store.release_relocated(SET, seats.drives(), None).await;
         let released = released.expect("every drive answers");
         assert_eq!(released.next, None, "all of it was one page");
