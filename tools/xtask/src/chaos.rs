@@ -6,6 +6,7 @@
 
 mod chain;
 mod content;
+mod degraded;
 mod device;
 mod drives;
 mod faults;
@@ -57,6 +58,9 @@ pub(crate) struct Options {
     /// Only this fault of nodes (may be repeated)
     #[arg(long, value_enum, value_name = "FAULT")]
     fault: Vec<Fault>,
+    /// Leave out the fault of the phases heal, restore, space, damage and restart, and keep their checks
+    #[arg(long, requires = "phase")]
+    control: bool,
     /// Only 4 directories (2+2) or only 16 (12+4) [default: both, short: 4]
     #[arg(long, value_name = "4|16")]
     drives: Option<Layout>,
@@ -86,11 +90,33 @@ enum Phase {
     Neighbours,
     /// Clusters of several shapes are formed, started by halves, and drives exchanged between nodes
     Layouts,
+    /// A node misses objects and returns while clients keep writing
+    Heal,
+    /// One of two nodes is restored from a snapshot
+    Restore,
+    /// Several times the capacity is written and deleted while a drive is offline
+    Space,
+    /// A truncated file, corrupt index pages, and corrupt shards that compaction meets
+    Damage,
+    /// Nodes are restarted one by one during large PUTs
+    Restart,
 }
 
 impl Phase {
     fn is_of_nodes(self) -> bool {
         !matches!(self, Self::Drives | Self::Kill | Self::Hang | Self::Mounts)
+    }
+
+    /// Of the phases for degraded clusters.
+    fn scenarios(self) -> Option<&'static [degraded::Scenario]> {
+        match self {
+            Self::Heal => Some(degraded::heal::SCENARIOS),
+            Self::Restore => Some(degraded::restore::SCENARIOS),
+            Self::Space => Some(degraded::space::SCENARIOS),
+            Self::Damage => Some(degraded::damage::SCENARIOS),
+            Self::Restart => Some(degraded::restart::SCENARIOS),
+            _ => None,
+        }
     }
 }
 
@@ -104,6 +130,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     if let Some(phase) = options.phase {
         let fitting = if options.nodes { "without" } else { "with" };
         ensure!(phase.is_of_nodes() == options.nodes, "this phase is one {fitting} --nodes");
+        ensure!(!options.control || phase.scenarios().is_some(), "this phase has no --control");
     }
     let seed = options.seed.unwrap_or_else(random::fresh_seed);
     let rerun = rerun_command(options, seed);
@@ -156,11 +183,27 @@ fn run_single(options: &Options, program: &Path, seed: u64) -> Result<Verdict> {
 
 fn run_nodes(options: &Options, program: &Path, seed: u64) -> Result<Verdict> {
     let mut verdict = Verdict::default();
-    for phase in [Phase::Quorum, Phase::Neighbours, Phase::Layouts, Phase::Faults] {
+    let settings = degraded::Settings { seed, short: options.short, control: options.control };
+    for phase in [
+        Phase::Quorum,
+        Phase::Neighbours,
+        Phase::Layouts,
+        Phase::Heal,
+        Phase::Restore,
+        Phase::Space,
+        Phase::Damage,
+        Phase::Restart,
+        Phase::Faults,
+    ] {
         if options.phase.is_some_and(|only| only != phase) {
             continue;
         }
         println!("== {phase:?}");
+        if let Some(scenarios) = phase.scenarios() {
+            verdict +=
+                in_folder(options, |folder| degraded::run(scenarios, program, folder, settings))?;
+            continue;
+        }
         verdict += in_folder(options, |folder| match phase {
             Phase::Quorum => quorum::run(program, folder, seed),
             Phase::Neighbours => neighbours::run(program, folder, seed),
@@ -208,6 +251,9 @@ fn rerun_command(options: &Options, seed: u64) -> String {
     }
     if let Some(phase) = options.phase {
         command += &format!(" --phase {phase:?}").to_lowercase();
+    }
+    if options.control {
+        command += " --control";
     }
     for fault in &options.fault {
         command += &format!(" --fault {}", fault.name());

@@ -163,6 +163,18 @@ impl Fleet {
         }
     }
 
+    /// Waits until every node that runs sees exactly so many drives online.
+    pub(crate) fn await_online(&self, drives: usize, limit: Duration) -> Result<Duration> {
+        self.await_all(&format!("not {drives} drives online"), limit, |view| {
+            (view.online != drives as f64).then(|| format!("{} are", view.online))
+        })
+    }
+
+    /// As [`Fleet::settle`], under a load that keeps up to `in_flight` records unsettled on each drive.
+    pub(crate) fn await_healed(&self, in_flight: usize, limit: Duration) -> Result<Duration> {
+        self.await_all("not healed", limit, |view| view.unhealed(in_flight))
+    }
+
     /// Waits for every node to have nothing to object to.
     fn await_all(
         &self,
@@ -190,12 +202,12 @@ impl Fleet {
 
     fn views(&self) -> Result<Vec<(usize, View)>> {
         let up = self.nodes().filter(|node| self.is_up(*node));
-        up.map(|node| {
-            let mut client = self.launches[node].client(PROBE_LIMIT);
-            let view = View::ask(&mut client).with_context(|| format!("node {}", node + 1))?;
-            Ok((node, view))
-        })
-        .collect()
+        up.map(|node| Ok((node, self.view(node)?))).collect()
+    }
+
+    pub(crate) fn view(&self, node: usize) -> Result<View> {
+        let mut client = self.launches[node].client(PROBE_LIMIT);
+        View::ask(&mut client).with_context(|| format!("node {}", node + 1))
     }
 
     pub(crate) fn drive(&self, node: usize, drive: usize) -> PathBuf {
@@ -205,8 +217,10 @@ impl Fleet {
 
 /// What a node says of the cluster.
 #[derive(Debug)]
-struct View {
-    online: f64,
+pub(crate) struct View {
+    pub(crate) online: f64,
+    /// Of the drives that are online.
+    pub(crate) free_bytes: f64,
     healing: f64,
     unsettled: f64,
     drives: f64,
@@ -224,6 +238,7 @@ impl View {
         let figure = |name| sum_of(&text, name).with_context(|| format!("no metric {name}"));
         Ok(Self {
             online: figure("minio_cluster_drive_online_total")?,
+            free_bytes: figure("minio_cluster_capacity_raw_free_bytes")?,
             healing: figure("minio_cluster_health_erasure_set_healing_drives")?,
             unsettled: figure("basalt_unsettled_records")?,
             drives: figure("minio_cluster_drive_total")?,
@@ -232,8 +247,14 @@ impl View {
     }
 
     fn unsettled(&self) -> Option<String> {
+        self.unhealed(0)
+    }
+
+    /// What is left to heal, beyond `in_flight` unsettled records for each drive.
+    pub(crate) fn unhealed(&self, in_flight: usize) -> Option<String> {
         let Self { online, healing, unsettled, drives, .. } = self;
-        let is_settled = online == drives && *healing == 0.0 && *unsettled == 0.0;
+        let is_settled =
+            online == drives && *healing == 0.0 && *unsettled <= in_flight as f64 * drives;
         (!is_settled).then(|| {
             format!("{online} drives answer, {healing} are being filled, {unsettled} unsettled")
         })

@@ -100,7 +100,7 @@ impl Ground {
     pub(crate) fn prepare(nodes: usize) -> Result<Self> {
         assert!(nodes <= NODES_MAX, "more nodes than addresses");
         if !is_apart() {
-            return Ok(Self::Loopback(free_addresses(nodes)?));
+            return Self::of_ports(nodes);
         }
         if !exists(BRIDGE)? {
             ip(&["link", "add", BRIDGE, "address", BRIDGE_HARDWARE, "type", "bridge"])?;
@@ -111,6 +111,11 @@ impl Ground {
         let ground = Self::Networks(networks);
         ground.heal()?;
         Ok(ground)
+    }
+
+    /// Loopback ports, for nodes that are never cut off.
+    pub(crate) fn of_ports(nodes: usize) -> Result<Self> {
+        Ok(Self::Loopback(free_addresses(nodes)?))
     }
 
     /// Two grounds on one machine, of nodes that differ by their ports alone.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use super::content::choose_length;
 use super::register::{Effect, Outcome, Reading, Register, Seen, count};
@@ -20,11 +20,12 @@ pub(crate) const WRITERS: usize = 16;
 pub(crate) const READERS: usize = 16;
 /// A request without an answer for so long is given up.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
-const PART_BYTES: usize = 5 << 20;
+pub(crate) const PART_BYTES: usize = 5 << 20;
 /// How many complaints are printed; all are counted.
 const SHOWN: usize = 20;
 
 /// What load and checks share: the register, the way to the server, what went amiss.
+#[derive(Clone, Copy)]
 pub(crate) struct Field<'a> {
     /// The ways to the store: any of its nodes.
     pub(crate) ways: &'a [Launch],
@@ -131,6 +132,17 @@ impl Failures {
         Ok(())
     }
 
+    pub(crate) fn ensure_no_write_failed(&self) -> Result<()> {
+        let last = self.last_write.lock().unwrap_or_else(PoisonError::into_inner);
+        let failed = self.writes.load(Ordering::Relaxed);
+        let all = self.written.load(Ordering::Relaxed) + failed;
+        if let Some((_, why)) = last.as_ref() {
+            bail!("{failed} of {all} writes failed, the last: {why}");
+        }
+        ensure!(all > 0, "nothing was written");
+        Ok(())
+    }
+
     pub(crate) fn ensure_no_read_failed(&self) -> Result<()> {
         let last = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
         let failed = self.reads.load(Ordering::Relaxed);
@@ -234,11 +246,10 @@ impl Field<'_> {
     /// is not acknowledged. A condition that does not hold is an answer like any other.
     pub(crate) fn write(
         &self,
-        Via { way, client }: &mut Via,
+        via: &mut Via,
         key: usize,
         random: &mut Random,
     ) -> Result<(), String> {
-        let name = Register::name(key);
         let parts = if random.one_in(100) { 2 } else { 0 };
         let effect = if random.one_in(8) {
             Effect::Absent
@@ -248,17 +259,35 @@ impl Field<'_> {
             Effect::Bytes(choose_length(random))
         };
         let if_absent: &[_] = if random.one_in(10) { &[("if-none-match", "*")] } else { &[] };
+        self.send(via, key, effect, parts > 0, if_absent)
+    }
+
+    /// One plain PUT or DELETE, which has to be acknowledged.
+    pub(crate) fn change(&self, via: &mut Via, key: usize, effect: Effect) -> Result<()> {
+        let sent = self.send(via, key, effect, false, &[]).map_err(anyhow::Error::msg);
+        sent.with_context(|| format!("changing {} to {effect:?}", Register::name(key)))
+    }
+
+    fn send(
+        &self,
+        Via { way, client }: &mut Via,
+        key: usize,
+        effect: Effect,
+        in_parts: bool,
+        headers: &[(&str, &str)],
+    ) -> Result<(), String> {
+        let name = Register::name(key);
         let version = self.register.begin_write(key, effect, *way);
         let answer = match effect {
             Effect::Absent => client.call(&Request::new("DELETE", self.bucket, &name)),
             Effect::Bytes(length) => {
                 let body = self.register.bytes(version, length);
-                if parts > 0 {
+                if in_parts {
                     let (first, second) = body.split_at(PART_BYTES);
                     client.multipart(self.bucket, &name, &[first, second])
                 } else {
                     let put = Request::new("PUT", self.bucket, &name).body(&body);
-                    client.call(&Request { headers: if_absent, ..put })
+                    client.call(&Request { headers, ..put })
                 }
             }
         };
@@ -413,7 +442,7 @@ pub(crate) fn pause() {
     thread::sleep(Duration::from_millis(20));
 }
 
-fn outcome_of(answer: &Result<Answer, Unanswered>) -> Outcome {
+pub(crate) fn outcome_of(answer: &Result<Answer, Unanswered>) -> Outcome {
     match answer {
         // A completion may answer 200 early and an error after it.
         Ok(answer) if answer.status / 100 == 2 && text_of(&answer.body, "Code").is_empty() => {

@@ -108,6 +108,30 @@ impl Client {
         request: &Request<'_>,
         sink: &mut dyn FnMut(&[u8]),
     ) -> Result<Answer, Unanswered> {
+        let body = self.prepare_head(request);
+        self.connection.exchange(&mut self.head, body, request.method != "HEAD", sink)
+    }
+
+    /// Sends only the head of a request. The caller sends its body by [`Client::send`] and [`Client::finish`].
+    pub(crate) fn begin(&mut self, request: &Request<'_>) -> Result<(), Unanswered> {
+        self.prepare_head(request);
+        self.connection.send(&self.head)
+    }
+
+    pub(crate) fn send(&mut self, piece: &[u8]) -> std::io::Result<()> {
+        Ok(self.connection.send(piece)?)
+    }
+
+    /// Sends the rest of the body, and keeps the body of the answer.
+    pub(crate) fn finish(&mut self, rest: &[u8]) -> Result<Answer, Unanswered> {
+        let mut body = Vec::new();
+        let mut sink = |piece: &[u8]| body.extend_from_slice(piece);
+        let answer = self.connection.exchange(&mut Vec::new(), rest, true, &mut sink)?;
+        Ok(Answer { body, ..answer })
+    }
+
+    /// Signs a request and keeps its head for sending; returns its body.
+    fn prepare_head<'a>(&mut self, request: &Request<'a>) -> &'a [u8] {
         let (body, hash) = match request.payload {
             Payload::Unsigned(body) => (body, UNSIGNED),
             Payload::Hashed(body, hash) => (body, hash),
@@ -140,7 +164,7 @@ impl Client {
         head.push_str("\r\n");
         self.head.clear();
         self.head.extend_from_slice(head.as_bytes());
-        self.connection.exchange(&mut self.head, body, request.method != "HEAD", sink)
+        body
     }
 
     pub(crate) fn make_bucket(&mut self, bucket: &str) -> Result<()> {

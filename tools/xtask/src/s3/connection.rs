@@ -98,11 +98,7 @@ impl Connection {
         has_answer_body: bool,
         sink: &mut dyn FnMut(&[u8]),
     ) -> Result<Answer, Unanswered> {
-        if self.stream.is_none() {
-            let stream = Stream::open(self.address, self.timeout, self.trust.as_ref());
-            self.stream = Some(stream.map_err(Unanswered::NotSent)?);
-            (self.start, self.end) = (0, 0);
-        }
+        self.open()?;
         match self.converse(head, body, has_answer_body, sink) {
             Ok((answer, close)) => {
                 if close {
@@ -115,6 +111,22 @@ impl Connection {
                 Err(Unanswered::Unknown(error))
             }
         }
+    }
+
+    /// Sends the next bytes of a request, whose last bytes go to [`Connection::exchange`].
+    pub(crate) fn send(&mut self, bytes: &[u8]) -> Result<(), Unanswered> {
+        self.open()?;
+        let sent = self.stream.as_mut().expect("just opened").write_all(bytes);
+        sent.inspect_err(|_| self.stream = None).map_err(Unanswered::Unknown)
+    }
+
+    fn open(&mut self) -> Result<(), Unanswered> {
+        if self.stream.is_none() {
+            let stream = Stream::open(self.address, self.timeout, self.trust.as_ref());
+            self.stream = Some(stream.map_err(Unanswered::NotSent)?);
+            (self.start, self.end) = (0, 0);
+        }
+        Ok(())
     }
 
     fn converse(
