@@ -8,6 +8,7 @@
 mod beside;
 mod cluster;
 mod crowd;
+mod healing;
 mod history;
 mod identities;
 mod keys;
@@ -35,7 +36,7 @@ use work::{Target, Work};
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("crowd").conflicts_with_all([
-    "record", "memory", "profile", "drives", "work", "beside", "rebuild", "identities",
+    "record", "memory", "profile", "drives", "work", "beside", "rebuild", "identities", "healing",
 ]))]
 pub(crate) struct Options {
     /// Fewer keys, shorter rounds: to see that it works, not for figures to keep
@@ -67,7 +68,8 @@ pub(crate) struct Options {
     /// Length of each measurement [default: 8, short: 2, with --beside alone: 1.5]
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
-    /// Keys in the bucket that is listed [default: 100000, short: 5000, with --beside alone: 3000]
+    /// Keys in the bucket that is listed [default: 100000, short: 5000, with --beside alone: 3000]; with
+    /// --healing: objects that the node misses [default: 10000, short: 2000]
     #[arg(long)]
     keys: Option<u64>,
     /// Instead, requests, memory and a restart at each of these numbers of objects on four drives (with --nodes: on
@@ -106,6 +108,11 @@ pub(crate) struct Options {
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "server"])]
     rebuild: bool,
+    /// Instead, how long four nodes take to heal what one has missed, idle and under load, and the clients'
+    /// p99 with and without healing
+    #[arg(long, group = "own_servers")]
+    #[arg(conflicts_with_all = ["record", "memory", "profile", "drives", "work", "beside", "pid"])]
+    healing: bool,
     /// Instead, what requests and administration take with 100,000 users and their access keys
     #[arg(long, group = "own_servers")]
     #[arg(conflicts_with_all = ["record", "memory", "profile", "server", "drives"])]
@@ -169,6 +176,9 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     }
     if options.rebuild {
         return rebuild::run(options, folder.path());
+    }
+    if options.healing {
+        return healing::run(options, folder.path());
     }
     if options.identities {
         return identities::run(options, folder.path());
