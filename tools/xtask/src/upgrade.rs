@@ -2,6 +2,9 @@
 //! docs/operations.md tells operators to. No request may fail ([`load`]), and nothing may be lost or come back.
 //!
 //! The story goes on when the writers have done all kinds of work in the state that it has reached, not after a time.
+//!
+//! With `--from`, the nodes start with any other program. Then nothing is assumed about its format, no node goes
+//! back, and no request is sent again.
 
 mod load;
 pub(crate) mod released;
@@ -37,41 +40,43 @@ pub(crate) struct Options {
     /// The server to upgrade from; by default it is built from the history of this repository
     #[arg(long, value_name = "PROGRAM")]
     released: Option<PathBuf>,
+    /// Upgrade from this later release instead, and allow no failed request at all
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "released")]
+    from: Option<PathBuf>,
     /// Of what the writers choose
     #[arg(long)]
     seed: Option<u64>,
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
-    if let Some(hindrance) = released::hindrance().filter(|_| options.released.is_none()) {
+    let named = options.from.as_deref().or(options.released.as_deref());
+    if let Some(hindrance) = released::hindrance().filter(|_| named.is_none()) {
         anyhow::bail!(hindrance);
     }
     let new = server::program(options.server.as_deref())?;
-    let old = options.released.clone().map_or_else(released::program, Ok)?;
+    let old = named.map_or_else(released::program, |named| server::program(Some(named)))?;
+    let programs = Programs { old: &old, new: &new, is_from_first: options.from.is_none() };
     let seed = options.seed.unwrap_or_else(random::fresh_seed);
     println!("seed {seed}");
     fs::create_dir_all(command::target()).context("the folder for scratch")?;
     let mut folder = tempfile::Builder::new().prefix("upgrade-").tempdir_in(command::target())?;
     let mut fleet = Fleet::new(&old, folder.path(), SHAPE, Ground::prepare(SHAPE.nodes)?)?;
     let mut verdict = Verdict::default();
-    verdict.check("an upgrade under load", upgrade(&mut fleet, &old, &new, seed));
-    if verdict.is_success() {
+    verdict.check("an upgrade under load", upgrade(&mut fleet, programs, seed));
+    if verdict.is_success() && programs.is_from_first {
         verdict.check("the released server refuses the new format", refusal(&mut fleet, &old));
     }
     if !verdict.is_success() {
         folder.disable_cleanup(true);
-        println!(
-            "logs are in {}; again: cargo xtask upgrade --seed {seed}",
-            folder.path().display()
-        );
+        println!("logs are in {}; to run it again, add --seed {seed}", folder.path().display());
     }
     println!("{verdict}");
     Ok(verdict)
 }
 
-fn upgrade(fleet: &mut Fleet, old: &Path, new: &Path, seed: u64) -> Result<String> {
+fn upgrade(fleet: &mut Fleet, programs: Programs<'_>, seed: u64) -> Result<String> {
     start_all(fleet)?;
-    let balancer = Balancer::new(&fleet.launches);
+    let balancer = Balancer::new(&fleet.launches, programs.is_from_first);
     for bucket in [PLAIN, VERSIONED] {
         balancer.call(0, Request::new("PUT", bucket, ""), 200)?;
     }
@@ -90,7 +95,7 @@ fn upgrade(fleet: &mut Fleet, old: &Path, new: &Path, seed: u64) -> Result<Strin
         let writing: Vec<_> = writing
             .map(|(writer, steps)| scope.spawn(move || story.write(writer, steps)))
             .collect();
-        let told = story.tell(fleet, old, new);
+        let told = story.tell(fleet, programs);
         story.is_over.store(true, SeqCst);
         writing
             .into_iter()
@@ -106,13 +111,27 @@ fn upgrade(fleet: &mut Fleet, old: &Path, new: &Path, seed: u64) -> Result<Strin
     writers.iter_mut().try_for_each(Writer::read_everything).context("after a restart")?;
     let again = balancer.sent_again.load(SeqCst);
     // Each writer may be caught once by each node that stops; anything more is another fault.
-    ensure!(again <= (WRITERS * changes(old, new).len()) as u64, "{again} writes were refused");
+    ensure!(again <= (WRITERS * programs.changes().len()) as u64, "{again} writes were refused");
     Ok(format!("{requests} requests, none failed; {again} sent again to the released server"))
 }
 
-/// Which node goes over to which program. One goes back in between.
-fn changes<'a>(old: &'a Path, new: &'a Path) -> [(usize, &'a Path); 6] {
-    [(0, new), (1, new), (0, old), (0, new), (2, new), (3, new)]
+#[derive(Clone, Copy)]
+struct Programs<'a> {
+    old: &'a Path,
+    new: &'a Path,
+    /// The old one is the first release, which has format 1.
+    is_from_first: bool,
+}
+
+impl Programs<'_> {
+    /// Which node is restarted, and whether with the old program. Only the way back to the first release is promised.
+    fn changes(self) -> &'static [(usize, bool)] {
+        if self.is_from_first {
+            &[(0, false), (1, false), (0, true), (0, false), (2, false), (3, false)]
+        } else {
+            &[(0, false), (1, false), (2, false), (3, false)]
+        }
+    }
 }
 
 fn start_all(fleet: &mut Fleet) -> Result<()> {
@@ -138,10 +157,11 @@ impl Story<'_> {
         Ok(())
     }
 
-    fn tell(&self, fleet: &mut Fleet, old: &Path, new: &Path) -> Result<()> {
+    fn tell(&self, fleet: &mut Fleet, programs: Programs<'_>) -> Result<()> {
         self.await_round()?;
-        for (node, program) in changes(old, new) {
-            let name = if program == old { "the released server" } else { "this one" };
+        for &(node, is_old) in programs.changes() {
+            let program = if is_old { programs.old } else { programs.new };
+            let name = if is_old { "the released server" } else { "this one" };
             println!("node {} goes over to {name}", node + 1);
             let mut client = fleet.launches[node].client(LIMIT);
             self.await_that("the node can be done without", || {
@@ -152,16 +172,23 @@ impl Story<'_> {
             self.balancer.set_serving(node, false);
             fleet.stop([node])?;
             self.await_round()?;
-            ensure!(all_have_format(fleet, 1)?, "a drive left format 1 before the last node came");
+            if programs.is_from_first {
+                ensure!(
+                    all_have_format(fleet, 1)?,
+                    "a drive left format 1 before the last node came"
+                );
+            }
             fleet.launches[node].program = program.to_owned();
-            self.balancer.set_released(node, program == old);
+            self.balancer.set_released(node, is_old);
             fleet.start([node])?;
             fleet.await_ready(LIMIT)?;
             self.balancer.set_serving(node, true);
             fleet.await_whole(LIMIT)?;
             self.await_round()?;
         }
-        self.await_that("all drives have format 3", || all_have_format(fleet, 3))?;
+        if programs.is_from_first {
+            self.await_that("all drives have format 3", || all_have_format(fleet, 3))?;
+        }
         self.await_round()?;
         fleet.ensure_alive()
     }

@@ -1,7 +1,7 @@
 //! The load of an upgrade: writers that each have keys of their own, and so know what every answer has to be.
 //!
 //! Each request goes to any node that is not drained, the steps of one upload included. None may fail, but for one
-//! weakness of the released server, which it has without any upgrade too: it goes on without a drive that is milliseconds
+//! weakness of the first release, which it has without any upgrade too: it goes on without a drive that is milliseconds
 //! late, and answers 503 if another drive of that payload goes before the write is decided. Such a write is sent again,
 //! as SDKs do, and counted.
 
@@ -30,15 +30,18 @@ pub(super) struct Balancer {
     /// With whether it takes requests. A request holds that for as long as it runs.
     nodes: Vec<(Launch, RwLock<bool>)>,
     are_released: Vec<AtomicBool>,
+    /// Whether a large write that the released server refuses is sent again.
+    may_send_again: bool,
     /// Writes that the released server refused.
     pub(super) sent_again: AtomicU64,
 }
 
 impl Balancer {
-    pub(super) fn new(launches: &[Launch]) -> Self {
+    pub(super) fn new(launches: &[Launch], may_send_again: bool) -> Self {
         Self {
             nodes: launches.iter().map(|launch| (launch.clone(), RwLock::new(true))).collect(),
             are_released: launches.iter().map(|_| true.into()).collect(),
+            may_send_again,
             sent_again: 0.into(),
         }
     }
@@ -60,7 +63,10 @@ impl Balancer {
         });
         let (launch, number, _held) = serving.context("every node is drained")?;
         let (path, query) = request.target();
-        let what = format!("{} {path}?{query} at node {number}", request.method);
+        let is_released = self.are_released[number - 1].load(SeqCst);
+        let program = if is_released { "old" } else { "new" };
+        let what =
+            format!("{} {path}?{query} at node {number} ({program} program)", request.method);
         let send = || {
             launch
                 .client(TIMEOUT)
@@ -70,7 +76,7 @@ impl Balancer {
         };
         let (start, mut answer) = (Instant::now(), send()?);
         let stages_runs = request.bucket == PLAIN && matches!(request.method, "PUT" | "POST");
-        if answer.status == 503 && stages_runs && self.are_released[number - 1].load(SeqCst) {
+        if answer.status == 503 && stages_runs && is_released && self.may_send_again {
             println!("the released server answers 503 to {what}");
             self.sent_again.fetch_add(1, SeqCst);
             while answer.status == 503 && start.elapsed() < TIMEOUT {
