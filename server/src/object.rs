@@ -19,6 +19,7 @@ mod payload;
 mod pools;
 mod purge;
 mod put;
+pub(crate) mod redundancy;
 pub mod repair;
 mod replication;
 pub mod store;

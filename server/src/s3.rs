@@ -158,7 +158,7 @@ pub struct Metrics {
 /// What a node does for the S3 endpoints of its cores.
 pub struct Node {
     pub part: Part,
-    pub health: Box<dyn Fn(Health) -> HealthAnswer>,
+    pub health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthAnswer>>,
     pub metrics: Metrics,
     /// Answers administrators.
     pub admin: Box<dyn Fn(admin::Question) -> admin::Answer>,
@@ -196,7 +196,7 @@ struct Inner<M: Mailbox, R: Runtime> {
     requests_max: Cell<Option<NonZero<usize>>>,
     domains: Domains,
     origins: RefCell<Origins>,
-    health: Box<dyn Fn(Health) -> HealthAnswer>,
+    health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthAnswer>>,
     metrics: Metrics,
     admin: Box<dyn Fn(admin::Question) -> admin::Answer>,
     look: Look,

@@ -4,7 +4,7 @@ use basalt_engine::request::DriveStatus;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use serde_json::{Value, json};
 
-use crate::node::overview::SetState;
+use crate::node::overview::{DriveState, SetState};
 use crate::node::places::Places;
 use crate::node::progress::Progress;
 use crate::s3::iso;
@@ -13,13 +13,9 @@ pub(super) fn used_bytes(status: &DriveStatus) -> u64 {
     status.capacity_bytes.saturating_sub(status.free_bytes)
 }
 
-/// What is known of the drive of a seat. Until the drives have been looked at, none is known to answer.
-pub(super) fn status(
-    sets: &[SetState],
-    set: SetIndex,
-    position: DriveIndex,
-) -> Option<&DriveStatus> {
-    sets.get(usize::from(set.0))?.status(position)
+/// Until the drives have been looked at, none is known to be online.
+pub(super) fn state(sets: &[SetState], set: SetIndex, position: DriveIndex) -> DriveState {
+    sets.get(usize::from(set.0)).map_or(DriveState::Offline, |set| set.drive_state(position))
 }
 
 /// The drive of a seat. Its device is not looked up: it is told as 0:0.
@@ -31,10 +27,17 @@ pub(super) fn drive(
 ) -> Value {
     let seat = places.seat(set, position);
     let (pool, set_in_pool) = places.pool_of(set);
+    let state = state(sets, set, position);
     let mut drive = json!({
         "endpoint": seat.name,
         "path": seat.path,
-        "state": "offline",
+        // In the words that MinIO's clients know: they tell a healing drive by `healing`.
+        "state": match state {
+            DriveState::Voting | DriveState::Healing => "ok",
+            DriveState::Damaged => "corrupt",
+            DriveState::Joining | DriveState::Offline => "offline",
+        },
+        "condition": state.name(),
         "local": seat.node == places.this,
         "major": 0,
         "minor": 0,
@@ -48,8 +51,7 @@ pub(super) fn drive(
         let member = &known.members[usize::from(position.0)];
         drive["uuid"] = member.drive.to_string().into();
         if let Some(status) = known.status(position) {
-            drive["state"] = "ok".into();
-            drive["healing"] = (!member.voting).into();
+            drive["healing"] = (state == DriveState::Healing).into();
             drive["totalspace"] = status.capacity_bytes.into();
             drive["usedspace"] = used_bytes(status).into();
             drive["availspace"] = status.free_bytes.into();

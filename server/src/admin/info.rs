@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::drives;
 use super::usage::total;
 use crate::node::nodes::NodeState;
-use crate::node::overview::SetState;
+use crate::node::overview::{SetState, State};
 use crate::node::places::Places;
 use crate::object::Bucket;
 
@@ -93,7 +93,7 @@ fn network(places: &Places, seen_from: NodeIndex, description: &Description) -> 
 }
 
 fn backend(places: &Places, sets: &[SetState]) -> Value {
-    let online: usize = sets.iter().map(|set| set.drives.len()).sum();
+    let online: usize = sets.iter().map(SetState::online).sum();
     json!({
         "backendType": "Erasure",
         "onlineDisks": online,
@@ -115,6 +115,7 @@ fn pools(places: &Places, sets: &[SetState]) -> Value {
         };
         json!({
             "id": id,
+            "state": known.map_or(State::Unavailable, SetState::state).name(),
             // Bytes of the drives that answer.
             "rawUsage": sum(drives::used_bytes),
             "rawCapacity": sum(|drive| drive.capacity_bytes),

@@ -61,7 +61,7 @@ pub(super) fn of_bucket(places: &Places, sets: &[SetState], now: WallMs) -> Valu
             "Set": id,
             "Cycle": 0,
             "Ongoing": set.works.iter().any(|(_, work)| work.scrub.done < work.scrub.all),
-            "LastUpdate": if set.voting > 0 { precise(now.0) } else { NEVER.to_owned() },
+            "LastUpdate": if set.voting() > 0 { precise(now.0) } else { NEVER.to_owned() },
             "LastStarted": NEVER,
             "Completed": null,
         })

@@ -16,9 +16,9 @@ pub(super) fn message(places: &Places, sets: &[SetState]) -> Value {
     let mut disks = Vec::new();
     for (set, position) in drives::seats(places) {
         let node = places.endpoint(places.seat(set, position).node);
-        let counts = match drives::status(sets, set, position) {
-            Some(_) => &mut online,
-            None => &mut offline,
+        let counts = match drives::state(sets, set, position).is_online() {
+            true => &mut online,
+            false => &mut offline,
         };
         *counts.entry(node).or_insert(0) += 1;
         disks.push(drives::drive(places, sets, set, position));

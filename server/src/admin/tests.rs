@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::node::nodes::NodeState;
 use crate::node::overview::SetState;
-use crate::node::overview::testing::set;
+use crate::node::overview::testing::{drawn, set};
 use crate::node::places::Places;
 use crate::node::places::testing::places;
 use crate::object::{Bucket, Exempt, Versioning};
@@ -90,6 +90,7 @@ fn info_tells_of_nodes_drives_sets_and_pools() {
     assert_eq!(here["drives"].as_array().map(Vec::len), Some(6));
     let filled = json!({
         "endpoint": "http://n0:9000/s0/d2", "path": "/s0/d2", "state": "ok", "healing": true,
+        "condition": "healing",
         "uuid": "00000000-0000-0000-0000-000000000002", "major": 0, "minor": 0,
         "totalspace": 1000, "usedspace": 600, "availspace": 400, "used_inodes": 0, "local": true,
         "pool_index": 0, "set_index": 0, "disk_index": 2,
@@ -102,10 +103,11 @@ fn info_tells_of_nodes_drives_sets_and_pools() {
     });
     assert_eq!(here["drives"][1], filled);
     let gone = json!({
-    "endpoint": "http://n1:9000/s2/d3", "path": "/s2/d3", "state": "offline",
-           "uuid": "00000000-0000-0000-0000-000000000203", "major": 0, "minor": 0,
-           "used_inodes": 0, "local": false, "pool_index": 1, "set_index": 1, "disk_index": 3,
-       });
+        "endpoint": "http://n1:9000/s2/d3", "path": "/s2/d3", "state": "offline",
+        "condition": "offline",
+        "uuid": "00000000-0000-0000-0000-000000000203", "major": 0, "minor": 0,
+        "used_inodes": 0, "local": false, "pool_index": 1, "set_index": 1, "disk_index": 3,
+    });
     assert_eq!(away["drives"][5], gone);
     assert_eq!(told["pools"]["0"]["0"]["healDisks"], 1);
     assert_eq!(told["pools"]["1"]["1"]["rawCapacity"], 2000);
@@ -114,6 +116,20 @@ fn info_tells_of_nodes_drives_sets_and_pools() {
         assert_eq!(told[figure], json!({ "count": count }), "{figure}");
     }
     assert_eq!(told["usage"], json!({"size": 708}));
+}
+
+#[test]
+fn drives_that_serve_no_requests_are_not_ok() {
+    let sets = [drawn("vvdj")];
+    let told = info(&places(1), &sets, &[serving(&[])]);
+    let drives = &told["servers"][0]["drives"];
+    let field = |name: &str| [0, 1, 2, 3].map(|position| drives[position][name].clone());
+    assert_eq!(field("state"), ["ok", "ok", "corrupt", "offline"]);
+    assert_eq!(field("condition"), ["online", "online", "damaged", "joining"]);
+    assert_eq!(told["backend"]["onlineDisks"], 2);
+    assert_eq!(told["pools"]["0"]["0"]["state"], "read-only");
+    let storage = storage::message(&places(1), &sets);
+    assert_eq!(storage["Backend"]["OnlineDisks"], json!({"n0:9000": 2}));
 }
 
 #[test]

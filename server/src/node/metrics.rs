@@ -20,12 +20,12 @@ use basalt_net::node::NodeIndex;
 
 use super::NodeConfig;
 use super::gather::Gathering;
-use super::overview::{Overview, SetState};
+use super::overview::{Overview, SetState, State};
 use super::places::Places;
 use super::process::{self, Reading};
 use super::progress::Work;
 use crate::object::Bucket;
-use crate::s3::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Health, MetricsPage, Rejection};
+use crate::s3::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, MetricsPage, Rejection};
 pub(super) use background::{Background, Gauges};
 pub(crate) use survey::Cycles;
 
@@ -41,12 +41,6 @@ pub(super) struct Pages {
     memory_bytes: u64,
     /// Since when the node has a master key, if it has one.
     master_key: Option<Moment>,
-}
-
-/// The cluster as it is now.
-struct Cluster {
-    connected_nodes: usize,
-    is_good: bool,
 }
 
 impl Pages {
@@ -75,13 +69,8 @@ impl Pages {
             _ if overview.look(<[SetState]>::is_empty) => {}
             MetricsPage::Cluster => {
                 let nodes = self.places.all_nodes();
-                let cluster = Cluster {
-                    connected_nodes: nodes
-                        .filter(|node| overview.nodes.is_connected(*node))
-                        .count(),
-                    is_good: overview.health(Health::Cluster).is_good,
-                };
-                overview.look(|sets| teller.cluster(sets, &cluster, &mut text));
+                let connected = nodes.filter(|node| overview.nodes.is_connected(*node)).count();
+                overview.look(|sets| teller.cluster(sets, connected, &mut text));
                 usage::cluster(used, &mut text);
                 let nodes: Vec<NodeIndex> = self.places.all_nodes().collect();
                 overview.look(|sets| teller.drives(&nodes, sets, &mut text));
@@ -142,10 +131,10 @@ struct Teller<'a> {
 }
 
 impl Teller<'_> {
-    fn cluster(&self, sets: &[SetState], cluster: &Cluster, text: &mut Text) {
-        let online: usize = sets.iter().map(|set| set.drives.len()).sum();
+    fn cluster(&self, sets: &[SetState], connected: usize, text: &mut Text) {
+        let online: usize = sets.iter().map(SetState::online).sum();
         let total = self.places.count(None);
-        let (nodes, connected) = (self.places.nodes.len(), cluster.connected_nodes);
+        let nodes = self.places.nodes.len();
         let bytes = |of: fn(&DriveStatus) -> u64| {
             let raw = |set: &SetState| set.drives.iter().map(|(_, drive)| of(drive)).sum::<u64>();
             let data =
@@ -160,7 +149,7 @@ impl Teller<'_> {
             ("minio_cluster_capacity_raw_free_bytes", "Free bytes of all drives.", raw_free),
             ("minio_cluster_capacity_usable_total_bytes", "As above, for data.", usable_total),
             ("minio_cluster_capacity_usable_free_bytes", "As above, for data.", usable_free),
-            ("minio_cluster_drive_online_total", "Drives that answer.", online as u64),
+            ("minio_cluster_drive_online_total", "Drives that serve requests.", online as u64),
             ("minio_cluster_drive_offline_total", "Drives that do not.", (total - online) as u64),
             ("minio_cluster_write_quorum", "The greatest of all sets.", write_quorum as u64),
             ("minio_cluster_drive_total", "Drives.", total as u64),
@@ -173,7 +162,7 @@ impl Teller<'_> {
             (
                 "minio_cluster_health_status",
                 "1: every set can be read and written.",
-                u64::from(cluster.is_good),
+                u64::from(State::of_all(sets).can_write()),
             ),
         ] {
             text.family(name, help, "gauge");
@@ -184,11 +173,15 @@ impl Teller<'_> {
         let labels: [(&str, &dyn Display); 2] = [("server", &self.server), ("version", version)];
         text.sample("minio_software_version_info", &labels, 1);
         let figures: [Figure<SetState>; 5] = [
-            ("online_drives", "Drives of the set that answer.", |set| set.drives.len() as u64),
-            ("healing_drives", "Drives that are being filled.", |set| set.healing() as u64),
+            ("online_drives", "Drives of the set that serve requests.", |set| set.online() as u64),
+            ("healing_drives", "Of these, drives that are being healed.", |set| {
+                set.healing() as u64
+            }),
             ("read_quorum", "Drives that reads need.", |set| set.read_quorum() as u64),
             ("write_quorum", "Drives that writes need.", |set| set.write_quorum() as u64),
-            ("status", "1: the set can be read and written.", |set| u64::from(set.can_write())),
+            ("status", "1: the set can be read and written.", |set| {
+                u64::from(set.state().can_write())
+            }),
         ];
         for (figure, help, value) in figures {
             let name = format!("minio_cluster_health_erasure_set_{figure}");
@@ -196,6 +189,16 @@ impl Teller<'_> {
             for set in sets {
                 let (pool, _) = self.places.pool_of(set.set);
                 text.sample(&name, &[("pool", &pool), ("set", &set.set.0)], value(set));
+            }
+        }
+        let name = "basalt_erasure_set_state";
+        text.family(name, "1 for the state that the set is in, 0 for the others.", "gauge");
+        for set in sets {
+            let (pool, _) = self.places.pool_of(set.set);
+            for state in State::ALL {
+                let labels: [(&str, &dyn Display); 3] =
+                    [("pool", &pool), ("set", &set.set.0), ("state", &state.name())];
+                text.sample(name, &labels, u8::from(set.state() == state));
             }
         }
     }
@@ -254,7 +257,7 @@ impl Teller<'_> {
         }
         let counts = nodes.iter().map(|&node| {
             let of_node = |set: &SetState| {
-                let drives = set.drives.iter();
+                let drives = set.drives.iter().filter(|(at, _)| set.drive_state(*at).is_online());
                 drives.filter(|(at, _)| self.places.seat(set.set, *at).node == node).count()
             };
             let online: usize = sets.iter().map(of_node).sum();
@@ -263,7 +266,7 @@ impl Teller<'_> {
         });
         let counts: Vec<(&str, [usize; 3])> = counts.collect();
         for (index, (name, help)) in [
-            ("minio_node_drive_online_total", "Drives of the node that answer."),
+            ("minio_node_drive_online_total", "Drives of the node that serve requests."),
             ("minio_node_drive_offline_total", "Drives of the node that do not."),
             ("minio_node_drive_total", "Drives of the node."),
         ]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use basalt_engine::seam::WallMs;
 use basalt_engine::units::{DriveId, DriveIndex};
 
-use super::overview::SetState;
+use super::overview::{DriveState, SetState};
 use super::places::Places;
 
 /// Between two lines about one drive.
@@ -92,7 +92,7 @@ pub(super) fn look(mut works: Works, set: &SetState, elapsed: Duration, now: Wal
         };
         let scrub =
             go_on(before.map(|work| work.scrub), status.scrubbed_bytes, status.payload_bytes);
-        let fill = (!set.is_voting(*position)).then(|| {
+        let fill = (set.drive_state(*position) == DriveState::Healing).then(|| {
             go_on(before.and_then(|work| work.fill), status.payload_bytes.min(whole), whole)
         });
         works.insert(*position, Work { drive: status.drive, scrub, fill });
@@ -102,9 +102,10 @@ pub(super) fn look(mut works: Works, set: &SetState, elapsed: Duration, now: Wal
 
 /// What a drive of the set holds that has everything: all of them hold a shard of every object.
 fn full_bytes(set: &SetState) -> u64 {
-    let full = set.drives.iter().filter(|(position, _)| set.is_voting(*position));
+    let voting = set.with(DriveState::Voting);
+    let full = set.drives.iter().filter(|(position, _)| voting.contains(*position));
     let sum: u64 = full.map(|(_, status)| status.payload_bytes).sum();
-    sum.checked_div(set.voting as u64).unwrap_or_default()
+    sum.checked_div(voting.len() as u64).unwrap_or_default()
 }
 
 /// Writes to the log, from time to time, what the drives of this node are at.
@@ -125,7 +126,7 @@ pub(super) fn tell(set: &SetState, places: &Places, elapsed: Duration) {
             );
         };
         if let Some(fill) = work.fill.filter(|fill| fill.is_due(FILL_REPORT, elapsed)) {
-            tell(&fill, "filling an empty drive");
+            tell(&fill, "healing a drive");
         }
         if work.scrub.is_due(SCRUB_REPORT, elapsed) && work.scrub.done > 0 {
             tell(&work.scrub, "verifying the shards of a drive");

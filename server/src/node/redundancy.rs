@@ -1,73 +1,93 @@
-//! Says in the log when a set loses drives, how many it is short of what, and when it is whole again:
-//! one line for each change, once it has lasted for two looks.
+//! Logs the state of each erasure set: one line for each change that has lasted for two looks.
 
 use std::rc::Rc;
 
-use super::overview::SetState;
-use super::places::Places;
+use basalt_engine::subset::DriveSet;
 
-/// How many drives a set is short.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) struct Lack {
-    /// Of all of its drives holding all that they should.
-    pub(super) to_be_whole: usize,
-    /// Of those without which nothing new is taken.
-    pub(super) to_write: usize,
-    /// Of those without which objects cannot be read.
-    pub(super) to_read: usize,
-    /// Drives that are being filled; they are among those that are missing.
-    pub(super) healing: usize,
-}
+use super::overview::{DriveState, SetState, State};
+use super::places::Places;
 
 pub(super) struct Redundancy {
     places: Rc<Places>,
-    /// By set: what was told last, and what was seen last.
-    known: Vec<(Lack, Lack)>,
+    /// By set: the message that was logged last, and the one of the last look.
+    known: Vec<(String, String)>,
 }
 
 impl Redundancy {
+    /// A set that is healthy from the start is not logged.
     pub(super) fn new(places: Rc<Places>) -> Self {
-        let known = vec![(Lack::default(), Lack::default()); places.seats.len()];
-        Self { places, known }
+        let known = places.seats.iter().map(|seats| (healthy(seats.len()), String::new()));
+        Self { known: known.collect(), places }
     }
 
     /// To be called after each look.
     pub(super) fn see(&mut self, sets: &[SetState]) {
         for set in sets {
-            let (told, seen) = &mut self.known[usize::from(set.set.0)];
-            let lack = set.lack();
-            if let Some(lack) = news(told, seen, lack) {
-                tell(set, lack, &self.missing(set));
+            if let Some(message) = self.change(set) {
+                log(set, &message, &self.missing(set));
             }
         }
     }
 
-    /// The drives that do not answer, as operators name them.
+    /// The message to log now, if any.
+    fn change(&mut self, set: &SetState) -> Option<String> {
+        let (logged, seen) = &mut self.known[usize::from(set.set.0)];
+        let message = message(set);
+        let lasts = std::mem::replace(seen, message.clone()) == message;
+        (lasts && std::mem::replace(logged, message.clone()) != message).then_some(message)
+    }
+
+    /// The drives that are not online, as operators name them.
     fn missing(&self, set: &SetState) -> String {
-        let seats = self.places.seats[usize::from(set.set.0)].iter().enumerate();
-        let answers = |position: usize| {
-            set.drives.iter().any(|(answered, _)| usize::from(answered.0) == position)
-        };
-        let missing = seats.filter(|(position, _)| !answers(*position));
-        let names: Vec<&str> = missing.map(|(_, seat)| seat.name.as_str()).collect();
-        names.join(" ")
+        let all = DriveSet::all(set.quorums.drives).iter();
+        let missing = all.filter(|position| !set.drive_state(*position).is_online());
+        let names = missing.map(|position| self.places.seat(set.set, position).name.as_str());
+        names.collect::<Vec<_>>().join(" ")
     }
 }
 
-/// What is to be told now.
-fn news(told: &mut Lack, seen: &mut Lack, lack: Lack) -> Option<Lack> {
-    let lasts = std::mem::replace(seen, lack) == lack;
-    (lasts && std::mem::replace(told, lack) != lack).then_some(lack)
+fn healthy(drives: usize) -> String {
+    format!("erasure set is healthy: {drives} of {drives} drives online")
 }
 
-fn tell(state: &SetState, lack: Lack, missing: &str) {
-    let (set, drives, answering) = (state.set.0, state.quorums.drives, state.drives.len());
-    let Lack { to_be_whole: short, to_write, to_read, healing } = lack;
-    match lack {
-        Lack { to_be_whole: 0, .. } => {
-            tracing::info!(set, drives, "set is whole again: all of its drives answer");
+fn message(set: &SetState) -> String {
+    let mut drives = format!("{} of {} drives online", set.online(), set.quorums.drives);
+    for state in [DriveState::Healing, DriveState::Joining, DriveState::Damaged] {
+        match set.with(state).len() {
+            0 => {}
+            count if state.is_online() => drives += &format!(", {count} of them {}", state.name()),
+            count => drives += &format!(", {count} {}", state.name()),
         }
-        Lack { to_read: 1.., .. } => tracing::error!(
+    }
+    match set.state() {
+        State::Healthy => healthy(set.quorums.drives),
+        State::Degraded if set.voting() == set.quorums.drives => format!(
+            "erasure set degraded: {drives}, objects are pending heal; reads and writes continue"
+        ),
+        State::Degraded => format!("erasure set degraded: {drives}; reads and writes continue"),
+        State::ReadOnly => format!(
+            "erasure set is read-only: write quorum lost ({drives}, {} needed)",
+            set.write_quorum()
+        ),
+        State::Unavailable => format!(
+            "erasure set is unavailable: read quorum lost ({drives}, {} up-to-date drives needed)",
+            set.read_quorum()
+        ),
+    }
+}
+
+fn log(state: &SetState, message: &str, missing: &str) {
+    let (set, drives) = (state.set.0, state.quorums.drives);
+    let (answering, healing, short) = (state.online(), state.healing(), drives - state.voting());
+    let to_read = state.read_quorum().saturating_sub(state.voting());
+    let to_write = state.write_quorum().saturating_sub(answering).max(to_read);
+    let missing = Some(missing).filter(|names| !names.is_empty());
+    match state.state() {
+        State::Healthy => tracing::info!(set, drives, "{message}"),
+        State::Degraded => {
+            tracing::warn!(set, drives, answering, healing, short, missing, "{message}");
+        }
+        State::ReadOnly | State::Unavailable => tracing::error!(
             set,
             drives,
             answering,
@@ -76,62 +96,47 @@ fn tell(state: &SetState, lack: Lack, missing: &str) {
             to_read,
             to_write,
             missing,
-            "set is {to_read} of its drives short of reading its objects, {to_write} of writing"
-        ),
-        Lack { to_write: 1.., .. } => tracing::error!(
-            set,
-            drives,
-            answering,
-            healing,
-            short,
-            to_write,
-            missing,
-            "set is {to_write} of its drives short of writing; it is read"
-        ),
-        Lack { healing: 1.., .. } if healing == short => tracing::warn!(
-            set,
-            drives,
-            answering,
-            healing,
-            short,
-            "set is {short} of its drives short of full redundancy: they are being filled"
-        ),
-        _ => tracing::warn!(
-            set,
-            drives,
-            answering,
-            healing,
-            short,
-            missing,
-            "set is {short} of its drives short of full redundancy; it is read and written"
+            "{message}"
         ),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::overview::testing::set;
+    use super::super::overview::testing::drawn;
     use super::super::places::testing::places;
     use super::*;
 
     #[test]
-    fn a_change_is_told_once_when_it_lasts() {
-        let (mut told, mut seen) = (Lack::default(), Lack::default());
-        let short = |to_be_whole| Lack { to_be_whole, ..Lack::default() };
-        let looks = [0, 1, 0, 2, 2, 2, 3, 2, 2, 1, 1, 0, 0, 0];
-        let news = looks.map(|missing| news(&mut told, &mut seen, short(missing)));
-        let told: Vec<(usize, usize)> = news
-            .into_iter()
-            .enumerate()
-            .filter_map(|(look, lack)| Some((look, lack?.to_be_whole)))
-            .collect();
-        assert_eq!(told, [(4, 2), (10, 1), (12, 0)]);
+    fn a_change_is_logged_once_when_it_lasts() {
+        let mut redundancy = Redundancy::new(Rc::new(places(2)));
+        let sets = ["vvvv", "vvv-", "vv--", "v---"].map(drawn);
+        let looks = [0, 0, 1, 0, 2, 2, 2, 3, 2, 2, 1, 1, 0, 0, 0].into_iter().enumerate();
+        let logged: Vec<(usize, usize)> =
+            looks.filter(|(_, offline)| redundancy.change(&sets[*offline]).is_some()).collect();
+        assert_eq!(logged, [(5, 2), (11, 1), (13, 0)]);
     }
 
     #[test]
-    fn those_that_are_missing_are_named() {
-        let redundancy = Redundancy::new(Rc::new(places(2)));
-        let missing = redundancy.missing(&set(1, 4, &[0, 2], &[]));
-        assert_eq!(missing, "http://n1:9000/s1/d1 http://n1:9000/s1/d3");
+    fn the_message_names_the_state_and_its_cause() {
+        let mut pending = drawn("vvvv");
+        pending.has_backlog = true;
+        for (set, expected) in [
+            (drawn("vvvv"), "is healthy: 4 of 4 drives online"),
+            (drawn("vvv-"), "degraded: 3 of 4 drives online; reads and writes continue"),
+            (drawn("vvhj"), "degraded: 3 of 4 drives online, 1 of them healing, 1 joining;"),
+            (pending, "degraded: 4 of 4 drives online, objects are pending heal;"),
+            (drawn("vv--"), "is read-only: write quorum lost (2 of 4 drives online, 3 needed)"),
+            (drawn("vdd-"), "is unavailable: read quorum lost (1 of 4 drives online, 2 damaged, 2"),
+        ] {
+            let message = message(&set);
+            assert!(message.starts_with(&format!("erasure set {expected}")), "{message}");
+        }
+    }
+
+    #[test]
+    fn drives_that_are_not_online_are_named() {
+        let missing = Redundancy::new(Rc::new(places(2))).missing(&drawn("v-hd"));
+        assert_eq!(missing, "http://n1:9000/s0/d1 http://n1:9000/s0/d3");
     }
 }

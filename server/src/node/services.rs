@@ -109,11 +109,16 @@ pub(super) fn serve_s3(
     let (places, nodes) = (overview.places.clone(), overview.nodes.clone());
     let look = move |topic, seen| witness.clone().ask_all(nodes.clone(), topic, seen).boxed_local();
     let ending = shared.ending.clone();
+    let checked = store.clone();
     // Who has ordered a restart, and waits for it, may ask before the cores have begun to stop.
     let health = move |question| {
-        let mut answer = overview.health(question);
-        answer.is_good &= question == s3::Health::Live || ending.ended() != Ended::ToStart;
-        answer
+        let (overview, store, ending) = (overview.clone(), checked.clone(), ending.clone());
+        let answer = async move {
+            let mut answer = overview.health(&store, question).await;
+            answer.is_good &= question == s3::Health::Live || ending.ended() != Ended::ToStart;
+            answer
+        };
+        answer.boxed_local()
     };
     let node = s3::Node {
         part: Part {

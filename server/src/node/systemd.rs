@@ -15,7 +15,7 @@ use basalt_engine::seam::Clock;
 
 use super::Ended;
 use super::gather::{Gathering, Question};
-use super::overview::{Overview, SetState};
+use super::overview::{Overview, SetState, State};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -104,15 +104,12 @@ fn news(told: Option<&str>, status: &str, watchdog: Option<Duration>) -> String 
 
 fn status(sets: &[SetState]) -> String {
     let sum = |number: fn(&SetState) -> usize| sets.iter().map(number).sum::<usize>();
-    let (online, drives) = (sum(|set| set.drives.len()), sum(|set| set.quorums.drives));
-    let trouble = if sum(|set| set.lack().to_read) > 0 {
-        "; too few to read all objects"
-    } else if sum(|set| set.lack().to_write) > 0 {
-        "; too few to write"
-    } else if sum(|set| set.lack().healing) > 0 {
-        "; new ones are being filled"
-    } else {
-        ""
+    let (online, drives) = (sum(SetState::online), sum(|set| set.quorums.drives));
+    let trouble = match State::of_all(sets) {
+        State::Healthy => "",
+        State::Degraded => "; degraded",
+        State::ReadOnly => "; too few to write: read-only",
+        State::Unavailable => "; too few to read all objects: unavailable",
     };
     format!("serving: {online} of {drives} drives online{trouble}")
 }

@@ -23,7 +23,7 @@ pub enum Health {
     Ready,
     /// Every set can be written.
     Cluster,
-    /// Every set can be written without this node.
+    /// Every set can be written, and every object read, without this node.
     ClusterWithoutNode,
     /// Every set can be read.
     ClusterRead,
@@ -92,7 +92,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             self.check_bearer(headers, arrival).await?;
         }
         let mut answer = answer::text(match question {
-            Question::Health(health) => return Ok(self.health(health)),
+            Question::Health(health) => return Ok(self.health(health).await),
             Question::Metrics(page) => (self.inner.metrics.page)(page).await,
             Question::Groups(groups) => self.metrics_of(groups).await?,
         });
@@ -100,8 +100,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer)
     }
 
-    fn health(&self, health: Health) -> Answer<M, R> {
-        let told = (self.inner.health)(health);
+    async fn health(&self, health: Health) -> Answer<M, R> {
+        let told = (self.inner.health)(health).await;
         let mut answer = answer::empty(match (told.is_good, health) {
             (true, _) => StatusCode::OK,
             (false, Health::ClusterWithoutNode) => StatusCode::PRECONDITION_FAILED,

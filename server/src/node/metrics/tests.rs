@@ -1,7 +1,7 @@
 use basalt_engine::units::Incarnation;
 use basalt_net::node::NodeIndex;
 
-use super::super::overview::testing::set;
+use super::super::overview::testing::{drawn, set};
 use super::super::places::testing::places;
 use super::*;
 use crate::object::{Exempt, Versioning};
@@ -23,9 +23,8 @@ fn value<'a>(text: &'a Text, sample: &str) -> &'a str {
 #[test]
 fn the_cluster_is_described_by_minios_names() {
     let (mut text, places) = (Text::default(), places(3));
-    let cluster = Cluster { connected_nodes: 2, is_good: false };
     let sets = [set(0, 4, &[0, 1, 3], &[1, 3]), set(1, 4, &[], &[]), set(2, 4, &[], &[])];
-    teller(&places).cluster(&sets, &cluster, &mut text);
+    teller(&places).cluster(&sets, 2, &mut text);
     for (sample, expected) in [
         ("minio_cluster_capacity_raw_total_bytes", "3000"),
         ("minio_cluster_capacity_raw_free_bytes", "1200"),
@@ -41,6 +40,23 @@ fn the_cluster_is_described_by_minios_names() {
         ("minio_cluster_health_erasure_set_status{pool=\"0\",set=\"0\"}", "0"),
         ("minio_cluster_health_erasure_set_write_quorum{pool=\"1\",set=\"2\"}", "3"),
         ("minio_cluster_health_erasure_set_read_quorum{pool=\"1\",set=\"2\"}", "2"),
+    ] {
+        assert_eq!(value(&text, sample), expected, "{sample}");
+    }
+}
+
+#[test]
+fn damaged_drives_count_as_offline_and_set_the_state() {
+    let (mut text, places, sets) = (Text::default(), places(1), [drawn("vvdd")]);
+    teller(&places).cluster(&sets, 1, &mut text);
+    teller(&places).drives(&[NODE_0], &sets, &mut text);
+    for (sample, expected) in [
+        ("minio_cluster_health_status", "0"),
+        ("minio_cluster_drive_online_total", "2"),
+        (r#"minio_node_drive_online_total{server="n0:9000"}"#, "2"),
+        (r#"minio_cluster_health_erasure_set_online_drives{pool="0",set="0"}"#, "2"),
+        (r#"basalt_erasure_set_state{pool="0",set="0",state="read-only"}"#, "1"),
+        (r#"basalt_erasure_set_state{pool="0",set="0",state="healthy"}"#, "0"),
     ] {
         assert_eq!(value(&text, sample), expected, "{sample}");
     }
@@ -145,7 +161,7 @@ fn every_family_is_told_once() {
     let mut text = Text::default();
     let (places, sets, counts) = (places(2), [set(0, 4, &[0], &[])], Counts::default());
     let teller = teller(&places);
-    teller.cluster(&sets, &Cluster { connected_nodes: 2, is_good: true }, &mut text);
+    teller.cluster(&sets, 2, &mut text);
     teller.drives(&[NODE_0, NODE_1], &sets, &mut text);
     teller.requests(Some(&counts), &mut text);
     teller.readings(&process::process(1 << 30), &mut text);

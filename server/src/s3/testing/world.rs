@@ -192,7 +192,7 @@ impl World {
         };
         let node = Node {
             part: Part { node: "node:9000".to_owned(), core: 0, cores: 1 },
-            health: Box::new(healthy),
+            health: Box::new(move |health| std::future::ready(healthy(health)).boxed_local()),
             metrics,
             admin: Box::new(admin),
             look: Rc::new(look),
