@@ -10,6 +10,7 @@ pub mod asking;
 pub mod buckets;
 pub mod call;
 pub mod census;
+pub mod degraded;
 mod drives;
 mod healing;
 pub mod identities;
@@ -75,6 +76,8 @@ pub enum Question {
     DataUsageInfo,
     /// Sets, and the drives that are being filled.
     Healing,
+    /// A page of the versions that have less than full redundancy.
+    Degraded(degraded::Query),
     Pools,
     /// How far keys have moved to pools that were added.
     Rebalance,
@@ -106,7 +109,7 @@ impl Question {
             Self::Info => &[Action::ServerInfo],
             Self::StorageInfo => &[Action::StorageInfo],
             Self::DataUsageInfo => &[Action::DataUsageInfo],
-            Self::Healing | Self::Walk(_) => &[Action::Heal],
+            Self::Healing | Self::Degraded(_) | Self::Walk(_) => &[Action::Heal],
             Self::Pools => &[Action::ServerInfo, Action::Decommission],
             Self::Rebalance => &[Action::Rebalance],
             Self::Scanning { .. } | Self::ScanningOf(_) => &[Action::ServerInfo],
@@ -127,6 +130,8 @@ pub enum Asked<'a> {
     ToLookOn(Sight),
     /// What the background is at, as often as the query says.
     OfScanning,
+    /// For degraded objects: the query says which page.
+    OfDegraded,
     /// About one pool: the query says which.
     OfPool,
     /// About keys that move to a new pool. That needs nobody who `starts` it: who asks for it is told how far it is.
@@ -176,6 +181,7 @@ impl<'a> Asked<'a> {
             ("POST", "service") => Self::OfService,
             ("POST", "background-heal/status") => Self::Known(Question::Healing),
             ("POST", operation) if operation.starts_with("heal/") => Self::OfWalk,
+            ("GET", "degraded-objects") => Self::OfDegraded,
             ("GET", "pools/list") => Self::Known(Question::Pools),
             ("GET", "pools/status") => Self::OfPool,
             ("GET", "rebalance/status") => Self::OfRebalance { starts: false },
@@ -270,6 +276,9 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
             Question::Healing => {
                 let nodes = self.overview.nodes.ask(places.all_nodes()).await;
                 Ok(self.overview.look(|sets| healing::message(places, sets, &nodes)).to_string())
+            }
+            Question::Degraded(query) => {
+                Ok(degraded::page(&self.store, places, query).await?.to_string())
             }
             Question::Pools => {
                 let now = self.store.runtime().wall();

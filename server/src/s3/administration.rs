@@ -105,6 +105,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 asking.check(Question::Scanning { hosts: Vec::new(), is_last: true }.actions())?;
                 Ok(self.tell_of_scanning(signed))
             }
+            Asked::OfDegraded => {
+                asking.check(Question::Healing.actions())?;
+                let query = admin::degraded::Query::parse(&parameters(&target.query))?;
+                Ok(answer::json((self.inner.admin)(Question::Degraded(query)).await?))
+            }
             Asked::OfPool => {
                 asking.check(Question::Pools.actions())?;
                 let all = (self.inner.admin)(Question::Pools).await?;

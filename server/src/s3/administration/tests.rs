@@ -47,7 +47,9 @@ fn root_is_told_whatever_region_it_signs_for() {
 fn nobody_else_is_told() {
     let world = world();
     let denied = (403, "AccessDenied".to_owned());
-    for path in ["/minio/admin/v3/info", "/minio/admin/v3/service"] {
+    for path in
+        ["/minio/admin/v3/info", "/minio/admin/v3/service", "/minio/admin/v3/degraded-objects"]
+    {
         for user in [ALICE, CAROL] {
             let request = get(path, "").by(user).sign();
             assert_eq!(refusal(&world.send(&request, b"")), denied, "{user:?} {path}");
