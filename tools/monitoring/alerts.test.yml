@@ -12,6 +12,17 @@ tests:
         exp_samples: [{ labels: '{}', value: 1 }]
   - interval: 1m
     input_series:
+      - { series: 'basalt_erasure_set_state{state="healthy"}', values: 1+0x60 0+0x120 }
+      - { series: 'minio_cluster_health_erasure_set_status', values: 1+0x120 0+0x60 }
+    alert_rule_test:
+      - { alertname: BasaltSetDegraded, eval_time: 90m, exp_alerts: [] }
+      - { alertname: BasaltSetDegraded, eval_time: 125m, exp_alerts: [] }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="BasaltSetDegraded",alertstate="firing"})
+        eval_time: 92m
+        exp_samples: [{ labels: '{}', value: 1 }]
+  - interval: 1m
+    input_series:
       - { series: 'minio_cluster_health_erasure_set_online_drives', values: 4+0x60 3+0x120 }
       - { series: 'minio_cluster_health_erasure_set_write_quorum', values: 3+0x60 3+0x120 }
       - { series: 'minio_cluster_drive_offline_total', values: 1+0x60 1+0x120 }

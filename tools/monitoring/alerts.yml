@@ -7,13 +7,19 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Set {{ $labels.set }} of pool {{ $labels.pool }} refuses writes. Bring its drives back; mc admin info names them."
+          summary: "Erasure set {{ $labels.set }} is read-only or unavailable. Bring its drives back: see docs/runbooks/read-only-set.md."
+      - alert: BasaltSetDegraded
+        expr: min by (job, pool, set) (basalt_erasure_set_state{state="healthy"}) == 0 unless min by (job, pool, set) (minio_cluster_health_erasure_set_status) == 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Erasure set {{ $labels.set }} has been degraded for 30 minutes. Look for drives that are not online, and for unrecoverable objects: see docs/runbooks."
       - alert: BasaltSetAtQuorum
         expr: min by (job, pool, set) (minio_cluster_health_erasure_set_online_drives - minio_cluster_health_erasure_set_write_quorum) == 0 and on (job) minio_cluster_drive_offline_total > 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "Set {{ $labels.set }} of pool {{ $labels.pool }} refuses writes if one more drive fails. Stop no node now."
+          summary: "Erasure set {{ $labels.set }} loses its write quorum if one more drive fails. Stop no node now."
       - alert: BasaltNodeNotScraped
         expr: up == 0 and on (job, instance) last_over_time(minio_cluster_health_status[1d])
         for: 5m
@@ -31,7 +37,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Drives of {{ $labels.server }} do not answer. Its log says why."
+          summary: "Drives of {{ $labels.server }} are offline or damaged. Its log says why."
       - alert: BasaltWrongShards
         expr: max by (server, drive) (basalt_drive_wrong_shards) > 0
         for: 1m

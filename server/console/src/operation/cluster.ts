@@ -10,6 +10,7 @@ export interface Drive {
   endpoint: string;
   path: string;
   state: string;
+  condition: string;
   pool_index: number;
   set_index: number;
   disk_index: number;
@@ -29,6 +30,7 @@ interface Info {
   objects: { count: number };
   usage: { size: number };
   backend: { totalSets: number[] };
+  pools: Record<number, Record<number, { state: string }>>;
   servers: {
     endpoint: string;
     state: string;
@@ -51,6 +53,7 @@ export interface ErasureSet {
   /** Among the sets of all pools, as metrics count. */
   number: number;
   title: string;
+  state: string;
   drives: Drive[];
   online: number;
   writeQuorum?: number;
@@ -93,7 +96,8 @@ async function look(seconds: number) {
     const own = drives.filter((drive) => drive.pool_index === pool && drive.set_index === set);
     return {
       number,
-      title: `Pool ${pool + 1}, set ${set + 1}`,
+      title: `Set ${number} (pool ${pool + 1})`,
+      state: info.pools[pool][set].state,
       drives: own,
       online: own.filter(isOnline).length,
       writeQuorum: metric("minio_cluster_health_erasure_set_write_quorum", number),
@@ -105,10 +109,8 @@ async function look(seconds: number) {
 
 /** The worst that is true of any of these sets. */
 export function health(sets: ErasureSet[]): [Tone, string] {
-  const voting = (set: ErasureSet) =>
-    set.drives.filter((drive) => isOnline(drive) && !drive.healing).length;
-  if (sets.some((set) => voting(set) < (set.readQuorum ?? 1))) return ["bad", "Unavailable"];
-  if (sets.some((set) => voting(set) < (set.writeQuorum ?? 1))) return ["bad", "Read only"];
-  if (sets.some((set) => set.online < set.drives.length)) return ["warn", "Degraded"];
-  return sets.some((set) => voting(set) < set.online) ? ["warn", "Repairing"] : ["good", "Healthy"];
+  const any = (state: string) => sets.some((set) => set.state === state);
+  if (any("unavailable")) return ["bad", "Unavailable"];
+  if (any("read-only")) return ["bad", "Read only"];
+  return any("degraded") ? ["warn", "Degraded"] : ["good", "Healthy"];
 }

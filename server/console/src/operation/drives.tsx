@@ -84,6 +84,8 @@ function SetCard({ set, metric }: { set: ErasureSet; metric: Cluster["metric"] }
 
 type Of = { drive: Drive; figure: (name: string) => number | undefined };
 
+const NOT_ONLINE: Record<string, string> = { damaged: "Damaged", joining: "Joining" };
+
 const percent = (done: number, all: number) =>
   `${Math.min(100, Math.floor((100 * done) / all) || 0)} %`;
 
@@ -103,7 +105,7 @@ function DriveTile({ drive, figure }: Of) {
           </span>
         </span>
         {!isOnline(drive) ? (
-          <Badge tone="bad">Offline</Badge>
+          <Badge tone="bad">{NOT_ONLINE[drive.condition] ?? "Offline"}</Badge>
         ) : drive.healing ? (
           <Badge tone="warn">Repairing</Badge>
         ) : (
@@ -111,7 +113,7 @@ function DriveTile({ drive, figure }: Of) {
         )}
       </div>
       {!isOnline(drive) ? (
-        <small>It does not answer. The log says why.</small>
+        <small>It serves no requests. The log says why.</small>
       ) : drive.healing ? (
         <Repair drive={drive} figure={figure} />
       ) : (
