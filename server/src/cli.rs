@@ -55,7 +55,7 @@ pub enum Command {
     Server(Server),
     /// Show what a stopped drive holds
     Inspect(Inspect),
-    /// Say that drives are gone for good, so that new ones are filled in their places
+    /// Mark drives as lost and heal onto their empty replacements
     #[command(after_help = REPLACE_NOTES)]
     Replace(Replace),
     /// Refuse environment files that systemd would misread
