@@ -18,6 +18,8 @@ use basalt_engine::sim::WallSkew;
 use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_net::quorum::Quorums;
 use basalt_server::node::formation::Found;
+use basalt_server::object::repair::watermark::Watermark;
+use basalt_tests::world::degraded::{self, Scenario};
 use basalt_tests::world::late;
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::nemesis::Fault;
@@ -522,4 +524,66 @@ impl Tamper for Impatient {
 fn a_purge_without_generations() {
     let hasty = || -> Option<Rc<dyn Tamper>> { Some(Rc::new(Impatient::default())) };
     find("a purge without generations", hasty, Quorums::of, churn_with_losses);
+}
+
+/// As [`find`], in a scenario of a degraded set.
+fn find_in_scenario(name: &str, tamper: impl Fn() -> Option<Rc<dyn Tamper>>, scenario: Scenario) {
+    let run = |seed, tamper| degraded::run(seed, scenario, tamper);
+    find_failure(name, |seed| run(seed, tamper()), |seed| run(seed, None));
+}
+
+/// Healing sees no unsettled key unless no client has written since it last asked that drive.
+#[derive(Default)]
+struct Starving(RefCell<BTreeSet<DriveIndex>>);
+
+impl Tamper for Starving {
+    fn request(&self, _: &SimHost, drive: DriveIndex, request: Request) -> Request {
+        match &request {
+            Request::Accept { .. } => drop(self.0.borrow_mut().insert(drive)),
+            Request::Unsettled { .. } if self.0.borrow_mut().remove(&drive) => {
+                return Request::Pending { after: None, limit: 1 };
+            }
+            _ => {}
+        }
+        request
+    }
+}
+
+#[test]
+fn healing_that_waits_for_clients_to_pause() {
+    let starving = || -> Option<Rc<dyn Tamper>> { Some(Rc::new(Starving::default())) };
+    find_in_scenario("healing that waits for clients to pause", starving, Scenario::Heal);
+}
+
+#[test]
+fn a_restored_drive_that_is_trusted() {
+    // Drives never get the watermarks of others.
+    let unpublished = lying_requests(|_, _, request| match request {
+        Request::Learn { key, .. } if Watermark::is_key(&key) => Request::Status,
+        other => other,
+    });
+    find_in_scenario("a restored drive that is trusted", unpublished, Scenario::Restore);
+}
+
+#[test]
+fn space_that_waits_for_an_offline_drive() {
+    let untrimmed = lying_requests(|_, _, request| match request {
+        Request::Trim { key, certificate } => {
+            Request::Certify { key, certificate, settled: false, listed: Vec::new() }
+        }
+        other => other,
+    });
+    find_in_scenario("space that waits for an offline drive", untrimmed, Scenario::Outage);
+}
+
+#[test]
+fn tombstones_that_wait_for_an_offline_drive() {
+    // Every drive seems to have no tombstones.
+    let uncounted = lying_replies(|_, _, _, mut reply| {
+        if let Reply::Status(status) = &mut reply {
+            status.unsettled = 0;
+        }
+        reply
+    });
+    find_in_scenario("tombstones that wait for an offline drive", uncounted, Scenario::Outage);
 }

@@ -3,6 +3,7 @@
 
 mod away;
 mod busy;
+mod degraded;
 mod lasting;
 mod late;
 mod purge;

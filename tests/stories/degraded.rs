@@ -1,0 +1,159 @@
+//! Stories of degraded sets: the order of healing, keys that cannot be healed, the schedule of the comparison, and
+//! restores that cannot be healed. The seeded runs under load are in `world/degraded.rs`.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::sim::{SimDisk, WallSkew};
+use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
+use basalt_server::object::Error;
+use basalt_tests::world::fleet;
+use basalt_tests::world::mailbox::{SimHost, Tamper};
+use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+const SET: SetIndex = SetIndex(0);
+/// Too large to be stored as copies.
+const OBJECT_BYTES: usize = 9_000;
+
+async fn put_many(story: &Story, prefix: &str, count: usize) {
+    let put = async |number| {
+        let written = story.put(&format!("{prefix}{number:04}"), OBJECT_BYTES).await;
+        written.expect("a write quorum is online");
+    };
+    stream::iter(0..count).for_each_concurrent(32, put).await;
+}
+
+async fn unsettled_on(story: &Story, position: u8) -> u64 {
+    let drive = story.shared.hosts()[&(SET, DriveIndex(position))].1.drive().expect("it is online");
+    match drive.handle(Request::Status).await {
+        Reply::Status(status) => status.unsettled,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Records the objects that drive 0 is taught, in order.
+#[derive(Default)]
+struct Taught(RefCell<Vec<Key>>);
+
+impl Tamper for Taught {
+    fn request(&self, _: &SimHost, drive: DriveIndex, request: Request) -> Request {
+        if let Request::Learn { key, .. } = &request
+            && drive.0 == 0
+            && key.space() == Keyspace::Objects
+        {
+            self.0.borrow_mut().push(key.clone());
+        }
+        request
+    }
+}
+
+#[test]
+fn the_least_redundant_objects_are_healed_first() {
+    // One page of unsettled keys, and more than one.
+    for others in [100, 2_100] {
+        const ENDANGERED: usize = 40;
+        let taught = Rc::new(Taught::default());
+        let setting =
+            Setting { drives: 6, parity: 3, tamper: Some(taught.clone()), ..Setting::default() };
+        tell(1, setting, async move |story: &Story| {
+            let places = &story.machine.places[0];
+            places[0].unplug();
+            story.pass(3 * SECOND).await;
+            put_many(story, "a", others).await;
+            places[1].unplug();
+            story.pass(3 * SECOND).await;
+            put_many(story, "z", ENDANGERED).await;
+            story.pass(3 * SECOND).await;
+            fleet::kill(&story.machine, &story.shared, 0, false);
+            places[..2].iter().for_each(|place| place.plug_in());
+            story.restart().await;
+            story.pass(MINUTE).await;
+            assert_eq!(unsettled_on(story, 2).await, 0);
+        });
+        let order = taught.0.borrow();
+        assert_eq!(order.len(), others + ENDANGERED);
+        let last = order.iter().rposition(|key| key.name()[0] == b'z').expect("they were taught");
+        // Keys that are healed at the same time may overtake each other.
+        assert!(last < ENDANGERED + 16, "the last endangered object was number {last}");
+    }
+}
+
+/// Objects whose names begin with `a` are never taught to any drive.
+struct Unteachable;
+
+impl Tamper for Unteachable {
+    fn request(&self, _: &SimHost, _: DriveIndex, request: Request) -> Request {
+        match &request {
+            Request::Learn { key, .. } if key.name().starts_with(b"a") => Request::Status,
+            _ => request,
+        }
+    }
+}
+
+#[test]
+fn keys_that_cannot_be_healed_do_not_delay_the_others() {
+    const STUCK: usize = 300;
+    let setting = Setting { nodes: 4, tamper: Some(Rc::new(Unteachable)), ..Setting::default() };
+    tell(1, setting, async |story: &Story| {
+        let place = &story.machine.places[0][3];
+        place.unplug();
+        story.pass(3 * SECOND).await;
+        put_many(story, "a", STUCK).await;
+        put_many(story, "z", 50).await;
+        place.plug_in();
+        story.pass(15 * SECOND).await;
+        assert_eq!(unsettled_on(story, 0).await, STUCK as u64);
+    });
+}
+
+#[test]
+fn the_schedule_of_the_comparison_survives_restarts() {
+    tell(1, Setting::default(), async |story: &Story| {
+        let restart_and_wait = async |hours_later: i64| {
+            story.restart().await;
+            let skew = WallSkew { offset_ms: hours_later * 3_600_000, drift_ppm: 0 };
+            story.shared.serving()[0].cores.iter().for_each(|core| core.set_wall(skew));
+            story.pass(6 * MINUTE).await;
+            let schedule = story.store().comparison_schedule(SET).await;
+            schedule.expect("all drives are online").finished_ms
+        };
+        let first = restart_and_wait(0).await;
+        assert!(first.is_some(), "drives that were never compared are compared soon");
+        assert_eq!(restart_and_wait(23).await, first, "a restart does not bring it forward");
+        assert!(restart_and_wait(24).await > first, "a restart does not postpone it");
+    });
+}
+
+#[test]
+fn a_set_that_was_mostly_restored_answers_nothing_old() {
+    tell(1, Setting { nodes: 4, ..Setting::default() }, async |story: &Story| {
+        let disk = |position: usize| story.machine.places[0][position].disk().expect("it is there");
+        let snapshot = |position| {
+            disk(position).record();
+            disk(position).take_recording().image_at(0, 1)
+        };
+        story.pass(5 * SECOND).await;
+        let snapshots: Vec<SimDisk> = (0..3).map(snapshot).collect();
+        story.put("new", OBJECT_BYTES).await.expect("all drives are online");
+        story.pass(5 * SECOND).await;
+        for (_, host) in story.shared.hosts().values() {
+            story.shared.witness.excuse(host.drive().expect("it is online").id());
+        }
+        (0..4).for_each(|node| fleet::kill(&story.machine, &story.shared, node, false));
+        snapshots.iter().enumerate().for_each(|(position, old)| disk(position).swap(old));
+        story.restart().await;
+        for _ in 0..10 {
+            for node in story.shared.serving() {
+                let found = node.stores[0].head(BUCKET, &Bytes::from_static(b"new"), None).await;
+                assert!(matches!(found, Err(Error::Unavailable { .. })), "{found:?}");
+            }
+            story.pass(3 * SECOND).await;
+        }
+    });
+}
