@@ -201,9 +201,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let run = first_block / RUN_BLOCKS;
         let (start, run_blocks, wait_for, _pin) = {
             let mut state = self.state.borrow_mut();
-            let held = state.index.held(payload).ok_or(Error::PayloadMissing { payload })?;
-            let Place::Stored(Stored::Runs { data_blocks, extents }) = &held.place else {
-                return Err(Error::PayloadMissing { payload });
+            let held = state.index.held(payload);
+            let (data_blocks, extents) = match held.map(|held| &held.place) {
+                Some(Place::Stored(Stored::Runs { data_blocks, extents })) => {
+                    (data_blocks, &extents[..])
+                }
+                _ => state.staged_run(payload, run).ok_or(Error::PayloadMissing { payload })?,
             };
             let end = first_block.checked_add(blocks).filter(|end| end <= data_blocks);
             let one_run = end.is_some_and(|end| split_by_run(first_block..end).count() == 1);
@@ -213,7 +216,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let is_last = end == Some(*data_blocks);
             let start = block_of(extents, checksum_block(run));
             let run_blocks = (data_blocks - run * RUN_BLOCKS).min(RUN_BLOCKS);
-            let mutation = held.mutation;
+            let mutation = held.map_or(0, |held| held.mutation);
             if !is_last {
                 state.readers.note(payload, self.runtime.now());
             }

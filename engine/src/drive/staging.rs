@@ -4,7 +4,8 @@
 //! journal.
 //!
 //! A write into a segment runs to its end in a task of its own, whoever waits for it: the extent
-//! is not given up before.
+//! is not given up before. A run that is written can be read before the seal, so that its writer can rebuild the shard of
+//! another drive from it.
 //!
 //! A shard that is opened again while it is staged begins anew: whoever staged it first has given this
 //! drive up, and what was still to come of it may be lost.
@@ -258,6 +259,13 @@ impl State {
     fn next_staging(&mut self) -> u64 {
         self.stagings += 1;
         self.stagings
+    }
+
+    /// The data blocks and extents of an unsealed shard, if run `run` of it is written.
+    pub(super) fn staged_run(&self, payload: PayloadId, run: u64) -> Option<(&u64, &[Extent])> {
+        let staging = self.staging.get(&payload).filter(|staging| !staging.discarded)?;
+        let is_written = staging.written.get(usize::try_from(run).ok()?) == Some(&true);
+        is_written.then_some((&staging.data_blocks, &staging.extents))
     }
 
     fn staged(&mut self, payload: PayloadId) -> Result<&mut Staging> {
