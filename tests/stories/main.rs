@@ -7,6 +7,7 @@ mod degraded;
 mod lasting;
 mod late;
 mod purge;
+mod restarts;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

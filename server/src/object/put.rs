@@ -73,7 +73,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let bytes = ObjectKey::payload_bytes(object_key.as_ref(), put.size);
         let layout = self.layout(operation, home.place, put.class, bytes, 0, &before)?;
         let staged = self.stage_body((&key, operation), layout, object_key.as_ref(), body).await?;
-        let mut fields = Fields { annex, ..self.version_fields(operation, &put, &staged) };
+        let mut fields = Fields { annex, ..self.version_fields(&put, &staged) };
         if envelope.as_ref().is_some_and(|envelope| envelope.is_of_customer()) {
             // That of a few bytes is as good as the bytes.
             fields.checksums.clear();
@@ -119,7 +119,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(Some(layout::choose(layout::payload_of(operation), size, part, spread)))
     }
 
-    fn version_fields(&self, operation: OperationId, put: &Put, staged: &Staged) -> Fields {
+    fn version_fields(&self, put: &Put, staged: &Staged) -> Fields {
+        let operation = staged.operation;
         Fields {
             operation,
             version: VersionId(operation.0),

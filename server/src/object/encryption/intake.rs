@@ -36,9 +36,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         object_key: Option<&ObjectKey>,
         body: &mut impl Source,
     ) -> Result<Staged> {
-        let Some(layout) = layout else { return stage::stage_nothing(self, body).await };
+        let Some(layout) = layout else { return stage::stage_nothing(self, operation, body).await };
         let Some(object_key) = object_key else {
-            return stage::stage(self, key, operation, layout, body).await;
+            return stage::stage_for_client(self, key, operation, layout, body).await;
         };
         let packing = Packing::new(
             Packages::of(layout.part, layout.bytes).expect("it was laid out for them"),
@@ -55,7 +55,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             hashed: 0,
             sums,
         });
-        let staged = Box::pin(stage::stage(self, key, operation, layout, &mut *encrypted)).await?;
+        let staged =
+            Box::pin(stage::stage_for_client(self, key, operation, layout, &mut *encrypted))
+                .await?;
         let sums = encrypted.sums.expect("it was taken whole");
         Ok(Staged { sums: Sums { md5: object_key.etag(sums.md5), ..sums }, ..staged })
     }

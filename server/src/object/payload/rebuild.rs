@@ -39,8 +39,31 @@ pub(in crate::object) async fn rebuild_shards<M: Mailbox, R: Runtime>(
         true => rebuild.whole(record).await,
         false => rebuild.run_by_run(record).await,
     }
-    let became = |Wanted { drive, failed, .. }| (drive, failed.map_or(Ok(()), Err));
-    rebuild.wanted.into_iter().map(became).collect()
+    rebuild.outcomes()
+}
+
+/// Writes one run of the open, unsealed shards on `lacking`, read from `sources` if they answer. Answers what became of each.
+pub(super) async fn rebuild_run<M: Mailbox, R: Runtime>(
+    store: &Store<M, R>,
+    key: &Key,
+    layout: &Layout,
+    run: u64,
+    sources: DriveSet,
+    lacking: DriveSet,
+) -> Vec<(DriveIndex, Result<()>)> {
+    // Every write in flight may be at this after a restart, so its memory counts.
+    let shards = usize::from(layout.data_shards) + 2 * lacking.len();
+    let bytes = (Window::run(layout, run).shard_bytes() * shards) as u64;
+    let _room = match store.reading().admit(bytes, store.runtime()).await {
+        Ok(room) => room,
+        Err(error) => return lacking.iter().map(|drive| (drive, Err(error.clone()))).collect(),
+    };
+    let shard_on = |drive: DriveIndex| layout.shard_of(drive.0).expect("the layout names it");
+    let wanted = lacking.iter().map(|drive| Wanted { drive, shard: shard_on(drive), failed: None });
+    let lame = (layout.drives() - sources).iter().map(shard_on).collect();
+    let mut rebuild = Rebuild { store, key, layout, wanted: wanted.collect(), lame };
+    rebuild.one_run(run).await;
+    rebuild.outcomes()
 }
 
 struct Rebuild<'a, M: Mailbox, R: Runtime> {
@@ -61,6 +84,11 @@ struct Wanted {
 }
 
 impl<M: Mailbox, R: Runtime> Rebuild<'_, M, R> {
+    fn outcomes(self) -> Vec<(DriveIndex, Result<()>)> {
+        let became = |Wanted { drive, failed, .. }| (drive, failed.map_or(Ok(()), Err));
+        self.wanted.into_iter().map(became).collect()
+    }
+
     async fn whole(&mut self, record: &Record) {
         let layout = self.layout;
         let shards = self.read(Window::whole_shard(layout)).await;
@@ -93,18 +121,23 @@ impl<M: Mailbox, R: Runtime> Rebuild<'_, M, R> {
             if self.open().next().is_none() {
                 return;
             }
-            let shards = self.read(Window::run(layout, run)).await;
-            self.have_done(|shard| {
-                let bytes = shards[shard].as_ref().expect("it was read for this");
-                let blocks = BlockCount(1 + BlockCount::covering(bytes.len() as u64).0);
-                let mut buffer = Buffer::zeroed(blocks);
-                buffer[BLOCK_BYTES..BLOCK_BYTES + bytes.len()].copy_from_slice(bytes);
-                checksum::seal_run(&mut buffer, payload, checksum_shard(layout, shard), run);
-                Request::StageWrite { payload, run, buffer: buffer.into() }
-            })
-            .await;
+            self.one_run(run).await;
         }
         self.have_done(|_| Request::StageSeal { payload }).await;
+    }
+
+    async fn one_run(&mut self, run: u64) {
+        let (layout, payload) = (self.layout, self.layout.payload);
+        let shards = self.read(Window::run(layout, run)).await;
+        self.have_done(|shard| {
+            let bytes = shards[shard].as_ref().expect("it was read for this");
+            let blocks = BlockCount(1 + BlockCount::covering(bytes.len() as u64).0);
+            let mut buffer = Buffer::zeroed(blocks);
+            buffer[BLOCK_BYTES..BLOCK_BYTES + bytes.len()].copy_from_slice(bytes);
+            checksum::seal_run(&mut buffer, payload, checksum_shard(layout, shard), run);
+            Request::StageWrite { payload, run, buffer: buffer.into() }
+        })
+        .await;
     }
 
     /// The bytes in the window of every shard that is still wanted, by shard. Those of which they cannot be had

@@ -7,6 +7,9 @@
 //! Once as many shards are safe as an acknowledgement asks for, the others are not waited for: they are
 //! written on in the background, and sealed when they are whole. Where too few drives were reached, each step is asked
 //! for once more, and insists.
+//!
+//! The write goes on for as long as the payload can be read from the shards that are left, because drives may come back
+//! ([`super::catch_up`]). Whether they are enough for an acknowledgement is decided at the end.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,6 +27,7 @@ use basalt_net::quorum;
 use bytes::Bytes;
 
 use super::admission::Permit;
+use super::catch_up::{Recipients, Target};
 use super::hashing::BodyHash;
 use super::layout::checksum_shard;
 use crate::object::error::{Error, Result};
@@ -77,6 +81,15 @@ struct InFlight {
     room: Permit,
 }
 
+/// How many shards of a payload are durable.
+#[must_use]
+pub(super) enum Durable {
+    /// Enough for an acknowledgement.
+    Enough,
+    /// Only enough to read it.
+    Readable { shortfall: Error },
+}
+
 /// The drives that take shards of one payload, and which of them still keep up.
 pub(in crate::object) struct Shards<'a, M: Mailbox, R: Runtime> {
     store: &'a Store<M, R>,
@@ -84,8 +97,7 @@ pub(in crate::object) struct Shards<'a, M: Mailbox, R: Runtime> {
     operation: OperationId,
     layout: &'a Layout,
     set: SetIndex,
-    /// The drives that did everything they were asked so far, or may do it yet.
-    alive: DriveSet,
+    recipients: &'a Recipients,
     full: bool,
     in_flight: VecDeque<InFlight>,
     /// Windows that enough drives have, and some not yet.
@@ -93,43 +105,35 @@ pub(in crate::object) struct Shards<'a, M: Mailbox, R: Runtime> {
 }
 
 impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
-    pub(in crate::object) fn new(
-        store: &'a Store<M, R>,
-        key: &'a Key,
-        operation: OperationId,
-        layout: &'a Layout,
-    ) -> Self {
+    pub(super) fn new(target: &Target<'a, M, R>) -> Self {
+        let Target { store, key, operation, layout, recipients } = *target;
         let set = SetIndex(layout.set);
-        let mut shards = Self {
-            store,
-            key,
-            operation,
-            layout,
-            set,
-            alive: layout.drives(),
-            full: false,
-            in_flight: VecDeque::new(),
-            behind: VecDeque::new(),
-        };
-        let others = shards.alive - store.overdue(set);
-        if shards.is_plenty(others) {
-            shards.alive = others;
+        let (in_flight, behind) = (VecDeque::new(), VecDeque::new());
+        let shards =
+            Self { store, key, operation, layout, set, recipients, full: false, in_flight, behind };
+        let overdue = store.overdue(set);
+        if shards.is_plenty(shards.alive() - overdue) {
+            recipients.remove(overdue);
         }
         shards
     }
 
-    pub(in crate::object) async fn write_small(&mut self, shards: Vec<Bytes>) -> Result<()> {
-        let sent = self.send(self.alive, Step::Small(shards));
+    fn alive(&self) -> DriveSet {
+        self.recipients.alive()
+    }
+
+    pub(super) async fn write_small(&mut self, shards: Vec<Bytes>) -> Result<Durable> {
+        let sent = self.send(self.alive(), Step::Small(shards));
         self.gather_durable(sent).await
     }
 
     pub(in crate::object) async fn open(&mut self) -> Result<()> {
-        let mut sent = self.send(self.alive, Step::Open);
+        let mut sent = self.send(self.alive(), Step::Open);
         let opened = self.gather(&mut sent).await;
         self.require(opened)?;
         // Nothing can be written to a drive that has not made room.
         self.leave_behind(sent.asked.sent, sent).await;
-        self.require(self.alive)
+        self.require(self.alive())
     }
 
     /// Room for a window. Who waits for it gives back what its own windows hold first.
@@ -145,7 +149,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         while !self.behind.is_empty() {
             self.end_oldest_behind().await;
         }
-        self.require(self.alive)?;
+        self.require(self.alive())?;
         self.store.writing().admit(bytes, self.store.runtime()).await
     }
 
@@ -174,13 +178,13 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
             self.behind.push_back(oldest);
             None
         } else {
-            self.alive -= late;
+            self.recipients.remove(late);
             Some(oldest.room)
         };
         if self.behind.len() > WINDOWS_BEHIND {
             self.end_oldest_behind().await;
         }
-        self.require(self.alive).map(|()| room)
+        self.require(self.alive()).map(|()| room)
     }
 
     /// Sends a window; waits only while too many are in flight.
@@ -190,7 +194,8 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         hash: &mut BodyHash,
     ) -> Result<()> {
         let Window { run, shards, room, body_end } = window;
-        let sent = self.send(self.alive, Step::Write { run, shards });
+        let sent = self.send(self.alive(), Step::Write { run, shards });
+        self.recipients.note_run_sent();
         self.in_flight.push_back(InFlight { sent, body_end, room });
         if body_end < self.layout.bytes {
             hash.go_elsewhere_if_alone(self.store.runtime()).await;
@@ -203,13 +208,18 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
 
     /// Has the shards made durable. Gives out the room of the last windows, whose bytes are still to be hashed: the later
     /// that is, the more bodies go along.
-    pub(in crate::object) async fn seal(&mut self) -> Result<Vec<Permit>> {
+    pub(super) async fn seal(&mut self) -> Result<(Durable, Vec<Permit>)> {
         let mut room = Vec::new();
         while !self.in_flight.is_empty() {
             room.extend(self.await_oldest().await?);
         }
-        let late = self.catch_up().await;
-        let sent = self.send(self.alive - late, Step::Seal);
+        if !self.suffices(self.alive()) {
+            let Self { store, key, operation, layout, recipients, .. } = *self;
+            Box::pin(Target { store, key, operation, layout, recipients }.catch_up_now()).await;
+        }
+        self.recipients.remove(self.alive() - self.recipients.complete(self.alive()));
+        let late = self.await_behind().await;
+        let sent = self.send(self.alive() - late, Step::Seal);
         if !late.is_empty() {
             // Their room is not kept for them: of each window, little more than the runs of late drives is left once it
             // is hashed, and of these no drive may have many.
@@ -220,17 +230,17 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
                 seal_late(self.store.clone(), self.set, self.layout.payload, behind, late);
             self.store.runtime().spawn(sealing);
         }
-        self.gather_durable(sent).await.map(|()| room)
+        self.gather_durable(sent).await.map(|durable| (durable, room))
     }
 
     /// Takes what has come meanwhile of the drives that were behind, and waits for more where the others are too
     /// few. Answers who still is.
-    async fn catch_up(&mut self) -> DriveSet {
+    async fn await_behind(&mut self) -> DriveSet {
         let start = self.store.runtime().now();
         for _ in 0..self.behind.len() {
             let mut window = self.behind.pop_front().expect("they were counted");
             loop {
-                let others = self.alive - self.late() - window.sent.asked.open;
+                let others = self.alive() - self.late() - window.sent.asked.open;
                 let until = start.plus(self.grace(others));
                 if self.next(&mut window.sent, others, until).await.is_none() {
                     break;
@@ -244,7 +254,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
     /// The drives that lack a window.
     fn late(&self) -> DriveSet {
         let open = |late, window: &InFlight| late | window.sent.asked.open;
-        self.alive & self.behind.iter().fold(DriveSet::EMPTY, open)
+        self.alive() & self.behind.iter().fold(DriveSet::EMPTY, open)
     }
 
     async fn end_oldest_behind(&mut self) {
@@ -257,12 +267,12 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
     /// rebuilt, so those against which nothing is known are given a while from `start` on.
     async fn leave_behind(&mut self, start: Moment, mut sent: Sent) {
         loop {
-            let (late, others) = (self.alive & sent.asked.open, self.alive - sent.asked.open);
+            let (late, others) = (self.alive() & sent.asked.open, self.alive() - sent.asked.open);
             let all_rest = late.is_subset(self.store.resting(self.set));
             let least = if all_rest { Duration::ZERO } else { BEFORE_LEAVING };
             let until = start.plus(self.grace(others).max(least));
             if self.next(&mut sent, others, until).await.is_none() {
-                self.alive -= sent.asked.open;
+                self.recipients.remove(sent.asked.open);
                 return;
             }
         }
@@ -298,9 +308,13 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
 
     /// As [`Self::gather`] for the step that makes shards durable. The late ones stay alive: their shard
     /// may yet arrive.
-    async fn gather_durable(&mut self, mut sent: Sent) -> Result<()> {
+    async fn gather_durable(&mut self, mut sent: Sent) -> Result<Durable> {
         let durable = self.gather(&mut sent).await;
-        self.require(durable)
+        self.require(durable)?;
+        Ok(match self.suffices(durable) {
+            true => Durable::Enough,
+            false => Durable::Readable { shortfall: self.shortfall(durable) },
+        })
     }
 
     /// Waits for the drives that were asked, as long as shards depend on them. Answers who has done it and is alive, one
@@ -312,7 +326,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         loop {
             deadline = deadline.min(clock.now().plus(self.patience(done, &sent.asked)));
             let Some(drive) = self.next(sent, done, deadline).await else { break };
-            if self.alive.contains(drive) {
+            if self.alive().contains(drive) {
                 done.insert(drive);
             }
         }
@@ -330,7 +344,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         others: DriveSet,
         until: Moment,
     ) -> Option<DriveIndex> {
-        if !self.suffices(others | (self.alive & sent.asked.open)) {
+        if !self.suffices(others | (self.alive() & sent.asked.open)) {
             self.insist(sent, DriveSet::EMPTY);
         }
         loop {
@@ -341,7 +355,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
                 return Some(drive);
             }
             let is_needed = !self.suffices(others) && self.store.runtime().now() < until;
-            if !is_needed || !self.insist(sent, self.alive & sent.asked.open) {
+            if !is_needed || !self.insist(sent, self.alive() & sent.asked.open) {
                 // They would lack the steps that follow.
                 sent.unreached = DriveSet::EMPTY;
                 return None;
@@ -352,10 +366,10 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
     /// Asks the drives once more that were not reached, and those whose answers are `lost`, if that can help. Whether it did.
     fn insist(&mut self, sent: &mut Sent, lost: DriveSet) -> bool {
         let again = (sent.unreached | lost) - sent.insisted;
-        if again.is_empty() || !self.suffices(self.alive | again) {
+        if again.is_empty() || !self.is_readable(self.alive() | again) {
             return false;
         }
-        self.alive |= again;
+        self.recipients.add(again);
         sent.insisted |= again;
         sent.asked.add(self.store.insist(self.set, self.requests(again, &sent.step)));
         true
@@ -384,12 +398,12 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         match reply {
             Reply::Done => return,
             Reply::Failed(DriveError::Full { .. }) => self.full = true,
-            Reply::Failed(DriveError::Unavailable { .. }) if self.alive.contains(drive) => {
+            Reply::Failed(DriveError::Unavailable { .. }) if self.alive().contains(drive) => {
                 sent.unreached.insert(drive);
             }
             _ => {}
         }
-        self.alive.remove(drive);
+        self.recipients.remove(DriveSet::one(drive));
         tracing::debug!(
             set = self.set.0,
             drive = drive.0,
@@ -401,12 +415,17 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
     /// Whether shards on so many drives meet the payload rule, whatever becomes of the others.
     fn is_plenty(&self, drives: DriveSet) -> bool {
         let Layout { data_shards, parity_shards, .. } = *self.layout;
-        drives.len() >= quorum::shards_to_acknowledge(data_shards, parity_shards)
+        self.recipients.complete(drives).len()
+            >= quorum::shards_to_acknowledge(data_shards, parity_shards)
     }
 
     /// Whether they do when the others are late or failed.
     fn suffices(&self, drives: DriveSet) -> bool {
-        drives.len() >= self.needed()
+        self.recipients.complete(drives).len() >= self.needed()
+    }
+
+    fn is_readable(&self, drives: DriveSet) -> bool {
+        self.recipients.complete(drives).len() >= usize::from(self.layout.data_shards)
     }
 
     fn needed(&self) -> usize {
@@ -414,17 +433,22 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         quorum::shards_to_acknowledge_degraded(data_shards, parity_shards)
     }
 
-    /// Fails unless the payload rule can be met with shards on `drives`.
+    /// Fails unless the write may still succeed with shards on `drives`.
     fn require(&self, drives: DriveSet) -> Result<()> {
-        if self.suffices(drives) {
-            return Ok(());
+        match self.suffices(drives) || (self.is_readable(drives) && !self.full) {
+            true => Ok(()),
+            false => Err(self.shortfall(drives)),
         }
+    }
+
+    /// Why shards on `drives` do not meet the payload rule.
+    fn shortfall(&self, drives: DriveSet) -> Error {
         if self.full {
-            return Err(Error::Full { set: self.set });
+            return Error::Full { set: self.set };
         }
-        let short_by = self.needed() - drives.len();
+        let short_by = self.needed() - self.recipients.complete(drives).len();
         let short_by = u32::try_from(short_by).expect("at most sixteen");
-        Err(Error::Unavailable { set: self.set, action: "take the object's bytes", short_by })
+        Error::Unavailable { set: self.set, action: "take the object's bytes", short_by }
     }
 }
 

@@ -8,6 +8,8 @@
 //!
 //! Dropping the future of [`stage`] frees what was staged so far.
 
+use std::pin::pin;
+
 use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::checksum::{self, RUN_BLOCKS, RunChecksums};
 use basalt_engine::codec;
@@ -19,13 +21,16 @@ use basalt_engine::units::{
 };
 use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
+use futures_util::future::{Either, select};
 
 use super::admission::Permit;
+use super::catch_up::{Recipients, Target};
 use super::hashing::BodyHash;
 use super::layout::checksum_shard;
-use super::shards::{Shards, Window};
+use super::restage::restage;
+use super::shards::{Durable, Shards, Window};
 use crate::object::api::{Source, Sums};
-use crate::object::error::{Result, SourceError};
+use crate::object::error::{Error, Result, SourceError};
 use crate::object::store::Store;
 
 /// Data bytes of one shard in a run.
@@ -33,6 +38,8 @@ const RUN_DATA_BYTES: usize = RUN_BLOCKS as usize * BLOCK_BYTES;
 
 /// A payload whose shards are durable on enough drives, but which no record names yet.
 pub(in crate::object) struct Staged {
+    /// The operation of the record that is to name it.
+    pub operation: OperationId,
     /// `None` for an empty body.
     pub layout: Option<Layout>,
     pub sums: Sums,
@@ -49,6 +56,34 @@ pub(in crate::object) async fn stage<M: Mailbox, R: Runtime>(
     layout: Layout,
     body: &mut impl Source,
 ) -> Result<Staged> {
+    let (staged, unacknowledged) = stage_once(store, key, operation, layout, body).await?;
+    unacknowledged.map_or(Ok(staged), |(shortfall, _discard)| Err(shortfall))
+}
+
+/// As [`stage`], of a body that only its client could send again. The payload may end up with another layout and operation.
+pub(in crate::object) async fn stage_for_client<M: Mailbox, R: Runtime>(
+    store: &Store<M, R>,
+    key: &Key,
+    operation: OperationId,
+    layout: Layout,
+    body: &mut impl Source,
+) -> Result<Staged> {
+    match stage_once(store, key, operation, layout, body).await? {
+        (staged, None) => Ok(staged),
+        (staged, Some((shortfall, _discard))) => {
+            Box::pin(restage(store, key, staged, shortfall)).await
+        }
+    }
+}
+
+/// If the payload can be read and not acknowledged, the reason comes along, with the guard that frees it.
+async fn stage_once<'a, M: Mailbox, R: Runtime>(
+    store: &'a Store<M, R>,
+    key: &Key,
+    operation: OperationId,
+    layout: Layout,
+    body: &mut impl Source,
+) -> Result<(Staged, Option<(Error, DiscardOnDrop<'a, M, R>)>)> {
     let mut hash = store.hashing().begin_for(body);
     let mut intake = Intake::new(body, layout.bytes);
     if layout.is_co_staged() {
@@ -56,45 +91,71 @@ pub(in crate::object) async fn stage<M: Mailbox, R: Runtime>(
         hash.push(bytes.clone());
         let (sums, checksums) = intake.finish(hash).await?;
         let copy = Some(SmallShard::copy(layout.payload, bytes));
-        return Ok(Staged { layout: Some(layout), sums, checksums, copy });
+        return Ok((Staged { operation, layout: Some(layout), sums, checksums, copy }, None));
     }
     let discard = DiscardOnDrop::new(store, &layout);
-    let mut shards = Shards::new(store, key, operation, &layout);
-    let (sums, checksums) = if layout.is_small() {
+    let recipients = &Recipients::new(layout.drives());
+    let target = Target { store, key, operation, layout: &layout, recipients };
+    let mut shards = Shards::new(&target);
+    let (durable, (sums, checksums)) = if layout.is_small() {
         let (whole, _room) = small_shards(store, &layout, &mut intake).await?;
         push_data(&mut hash, &layout, &whole, None, layout.bytes);
         let checked = intake.finish(hash).await?;
-        shards.write_small(whole).await?;
-        checked
+        (shards.write_small(whole).await?, checked)
     } else {
-        let mut windows = Windows::new(&layout);
-        while let Some(bytes) = windows.next_bytes(&intake) {
+        write_windows(&target, &mut shards, &mut intake, &mut hash).await?;
+        hash.go_ahead_if_alone().await;
+        let (durable, _room) = shards.seal().await?;
+        (durable, intake.finish(hash).await?)
+    };
+    drop(shards);
+    let staged = Staged { operation, layout: Some(layout), sums, checksums, copy: None };
+    match durable {
+        Durable::Enough => {
+            discard.defuse();
+            Ok((staged, None))
+        }
+        Durable::Readable { shortfall } => Ok((staged, Some((shortfall, discard)))),
+    }
+}
+
+/// Sends the whole body to the drives. If it has several windows, drives that drop out are caught up meanwhile.
+async fn write_windows<M: Mailbox, R: Runtime>(
+    target: &Target<'_, M, R>,
+    shards: &mut Shards<'_, M, R>,
+    intake: &mut Intake<'_, impl Source>,
+    hash: &mut BodyHash,
+) -> Result<()> {
+    let writing = pin!(async {
+        let mut windows = Windows::new(target.layout);
+        while let Some(bytes) = windows.next_bytes(intake) {
             // Memory is taken only once there is something to put into it, room on the drives only
             // once a window came: a length alone is no body.
             intake.wait().await?;
-            let room = shards.room_for(bytes, &mut hash).await?;
-            let window = windows.fill(&mut intake, &mut hash, room).await?;
+            let room = shards.room_for(bytes, hash).await?;
+            let window = windows.fill(intake, hash, room).await?;
             if window.run == 0 {
                 shards.open().await?;
             }
-            shards.write_window(window, &mut hash).await?;
+            shards.write_window(window, hash).await?;
         }
-        intake.end().await?;
-        hash.go_ahead_if_alone().await;
-        let _room = shards.seal().await?;
-        intake.finish(hash).await?
-    };
-    discard.defuse();
-    Ok(Staged { layout: Some(layout), sums, checksums, copy: None })
+        intake.end().await
+    });
+    if target.layout.shard_bytes() <= RUN_DATA_BYTES as u64 {
+        return writing.await;
+    }
+    let Either::Left((written, _)) = select(writing, Box::pin(target.catch_up_forever())).await;
+    written
 }
 
 /// Takes an empty body.
 pub(in crate::object) async fn stage_nothing<M: Mailbox, R: Runtime>(
     store: &Store<M, R>,
+    operation: OperationId,
     body: &mut impl Source,
 ) -> Result<Staged> {
     let (sums, checksums) = Intake::new(body, 0).finish(store.hashing().begin()).await?;
-    Ok(Staged { layout: None, sums, checksums, copy: None })
+    Ok(Staged { operation, layout: None, sums, checksums, copy: None })
 }
 
 /// Bytes at hand as a body, with nothing to verify.

@@ -17,12 +17,12 @@ use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use crate::object::api::{Condition, Source, Span, StorageClass, Sums};
-use crate::object::error::{Error, Result, SourceError};
+use crate::object::api::{Condition, Source, StorageClass};
+use crate::object::error::{Error, Result};
 use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
 use crate::object::payload::manifest;
-use crate::object::payload::read::{PayloadReader, Turn};
+use crate::object::payload::restage::FromDrives;
 use crate::object::payload::stage::{self, Staged};
 use crate::object::store::{Place, Store};
 use crate::object::upload::{State, Upload, UploadPlace, new_id};
@@ -202,25 +202,6 @@ impl<M: Mailbox, R: Runtime> Rewriting<'_, M, R> {
     }
 
     fn body(&self, layout: &Layout) -> FromDrives<M, R> {
-        let span = Span { start: 0, end: layout.bytes };
-        let (store, key) = (self.store.clone(), self.key.clone());
-        FromDrives(PayloadReader::new(store, key, layout.clone(), span, Turn::default()))
-    }
-}
-
-/// A payload as a body to write.
-struct FromDrives<M: Mailbox, R: Runtime>(PayloadReader<M, R>);
-
-impl<M: Mailbox, R: Runtime> Source for FromDrives<M, R> {
-    async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
-        // What cannot be read is missing at the end, and nothing comes of the write.
-        self.0.next().await.map_err(|_| SourceError::Incomplete)
-    }
-
-    fn finish(
-        &mut self,
-        _sums: &Sums,
-    ) -> std::result::Result<Vec<crate::object::api::Checksum>, SourceError> {
-        Ok(Vec::new())
+        FromDrives::new(self.store, self.key, layout)
     }
 }

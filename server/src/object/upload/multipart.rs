@@ -104,8 +104,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let staged =
             store.stage_body((&part, operation), layout, object_key.as_ref(), body).await?;
         let fields = Fields {
-            operation,
-            version: VersionId(operation.0),
+            operation: staged.operation,
+            version: VersionId(staged.operation.0),
             kind: Kind::Data,
             class: upload.class as u8,
             incarnation: names.incarnation,
