@@ -7,7 +7,8 @@
 //! ([`Update::resume`]), but its record is not to be given to another machine.
 //!
 //! It proposes in a slot only under the generation under which the key was read, and goes on there only until that has
-//! expired. Where the slot needs a bridge, it has one decided first.
+//! expired. After that it goes by a new read of the key ([`Update::reread`]). Where the slot needs a bridge, it has one
+//! decided first.
 
 use std::hash::{Hash, Hasher};
 
@@ -15,7 +16,7 @@ use basalt_engine::generation::{self, Next};
 use basalt_engine::record::Record;
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Key, Slot};
+use basalt_engine::units::{DriveIndex, Key, OperationId, Slot};
 
 use crate::exchange::{self, Exchange, Parts};
 use crate::lookup::Found;
@@ -47,6 +48,19 @@ pub enum Outcome {
     /// Lost too many races. This machine has written nothing.
     Busy,
     Ended(Ended),
+}
+
+/// What a new read of its key tells a write whose first read has expired.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fate {
+    /// Its slot is still the next one, or has its record: the machine may be resumed.
+    GoesOn,
+    /// The record was not decided and never will be. It may be given to another machine.
+    NotWritten,
+    /// The slot is past, and with the present head the write has nothing to do, whoever won it.
+    NothingToDo,
+    /// The slot is past, and the head does not tell who won it.
+    Unknown,
 }
 
 type Step = exchange::Step<Outcome>;
@@ -216,6 +230,50 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
             proposal.resume(ground.clone(), bridge);
         }
         self.ground = ground;
+    }
+
+    /// Whether the read that the write goes by is too old under `ground`.
+    pub fn has_expired(&self, ground: &Ground) -> bool {
+        generation::has_expired(self.generation, ground.generation)
+    }
+
+    /// Takes a new read of the key, after an end with [`Self::may_be_accepted`]. `may_be_chosen` is false if the drives'
+    /// answers have shown that nobody can have had the record decided.
+    pub fn reread(&mut self, found: &Found, may_be_chosen: bool) -> Fate {
+        let slot = match &self.stage {
+            Stage::Idle => unreachable!("nothing was proposed"),
+            Stage::Proposing(proposal) => proposal.slot(),
+            Stage::Confirming(confirming) => confirming.slot,
+        };
+        let named = |(slot, record): &Head| (*slot, record.operation());
+        let (head, base) = (found.head.as_ref().map(named), self.head.as_ref().map(named));
+        let is_decided = self.short_of_shards().is_some();
+        if head == Some((slot, self.own.record.operation())) {
+            let (holders, answered) = (DriveSet::EMPTY, DriveSet::EMPTY);
+            self.stage = Stage::Confirming(Confirming { slot, holders, answered });
+            self.generation = found.generation;
+            return Fate::GoesOn;
+        }
+        // A key that is absent again may have been written, deleted and purged. A record that is still the head never was.
+        let is_unchanged = head.is_some() && head == base;
+        let next = generation::next(&self.key, found.head.as_ref(), found.generation).slot;
+        let is_taken = head.is_some_and(|(at, _)| at == slot);
+        if !is_decided && is_unchanged && next == slot {
+            self.generation = found.generation;
+            Fate::GoesOn
+        } else if !is_decided && (is_unchanged || is_taken || !may_be_chosen) {
+            // If the log goes on elsewhere after the same head, a turn has closed the slot.
+            Fate::NotWritten
+        } else if (self.judge)(found.head.as_ref()) == Wish::Nothing {
+            Fate::NothingToDo
+        } else {
+            Fate::Unknown
+        }
+    }
+
+    /// The operation of the record that is to be written.
+    pub fn operation(&self) -> OperationId {
+        self.own.record.operation()
     }
 
     /// Whether any drive may hold the record while its slot is not known to be decided.

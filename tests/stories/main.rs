@@ -6,6 +6,7 @@ mod busy;
 mod degraded;
 mod lasting;
 mod late;
+mod overtaken;
 mod purge;
 mod restarts;
 

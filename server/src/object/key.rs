@@ -4,5 +4,6 @@
 pub(super) mod asking;
 pub(super) mod hand_on;
 pub(super) mod head;
+mod overtaken;
 pub(super) mod register;
 pub(super) mod slot;

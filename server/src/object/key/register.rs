@@ -15,11 +15,12 @@ use basalt_net::lookup::Found;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::{Ended, Value};
 use basalt_net::reader::Head;
-use basalt_net::update::{Outcome, Update, Wish};
+use basalt_net::update::{Fate, Outcome, Update, Wish};
 use futures_channel::oneshot;
 
 use super::asking::{Asked, PATIENCE_MAX, STEP_DEADLINE, Waiter};
 use super::head::{KeyRead, MAPS_MAX, certificate_of, live};
+use super::overtaken::{Counted, Exposure};
 use crate::object::api::{Condition, Versioning};
 use crate::object::error::{Error, Result};
 use crate::object::payload::unnamed::Unnamed;
@@ -350,10 +351,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         // Whatever fails meanwhile: the write may have happened.
         let unknown = |_| Error::unknown(set);
         let (mut waiter, mut has_waited) = (Waiter::Client, false);
+        let mut exposure = Exposure::new(update.operation(), self.epoch(set), self.generation(set));
         for _ in 0..MAPS_MAX {
             let epoch = self.epoch(set);
-            match self.run(set, waiter, update).await {
-                (Outcome::Ended(ended), _) if update.may_be_accepted() => {
+            match self.run(set, waiter, &mut Counted(update, &mut exposure)).await {
+                (Outcome::Ended(ended), asked) if update.may_be_accepted() => {
+                    exposure.keep(asked);
                     if update.met_full() {
                         return Err(Error::Unknown { set, is_full: true });
                     }
@@ -377,7 +380,20 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                     if let Some(record) = update.short_of_shards() {
                         Box::pin(self.make_up_shards(set, key, record)).await;
                     }
-                    let ground = self.ground(set, key).await.map_err(unknown)?;
+                    let mut ground = self.ground(set, key).await.map_err(unknown)?;
+                    if update.has_expired(&ground) {
+                        let fate = Box::pin(self.fate_of(set, key, update, &mut exposure)).await;
+                        let nothing = self.ask(set, Vec::new());
+                        match fate.map_err(unknown)? {
+                            Fate::GoesOn => {}
+                            Fate::NotWritten => {
+                                return Ok((Outcome::Ended(Ended::OtherGeneration), nothing));
+                            }
+                            Fate::NothingToDo => return Ok((Outcome::Nothing, nothing)),
+                            Fate::Unknown => return Err(Error::unknown(set)),
+                        }
+                        ground = self.ground(set, key).await.map_err(unknown)?;
+                    }
                     self.claim(set, unnamed, ground.epoch).await.map_err(unknown)?;
                     update.resume(ground);
                     waiter = Waiter::Insistent;

@@ -1,0 +1,81 @@
+//! Stories of a write whose record is on its way while the purge turns the generation many times.
+
+use std::time::Duration;
+
+use basalt_engine::generation::has_expired;
+use basalt_engine::seam::Spawn;
+use basalt_engine::units::SetIndex;
+use basalt_server::object::error::SourceError;
+use basalt_server::object::{
+    Checksum, Condition, Deletion, NewUpload, Put, Source, StorageClass, Sums,
+};
+use basalt_tests::world::mailbox::Wire;
+use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
+use bytes::Bytes;
+
+const SECOND: Duration = Duration::from_secs(1);
+const SET: SetIndex = SetIndex(0);
+static KEY: Bytes = Bytes::from_static(b"key");
+
+/// An empty body. What its writer sends right after it, the record, takes 2 s each way with this chance in a million.
+struct Delaying<'a>(&'a Story, u32);
+
+impl Source for Delaying<'_> {
+    async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
+        Ok(None)
+    }
+
+    fn finish(&mut self, _sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+        let (wire, slow) = (self.0.machine.wires.wire.clone(), 2 * SECOND..SECOND * 21 / 10);
+        wire.replace(Wire { slow_ppm: self.1, slow, ..Wire::sound() });
+        self.0.world.schedule(Duration::from_micros(1), move || drop(wire.replace(Wire::sound())));
+        Ok(Vec::new())
+    }
+}
+
+/// Writes a key that was never there, is there, or was just deleted. Answers whether two turns overtook the write.
+fn write(seed: u64, drives: usize, slow_ppm: u32, earlier_writes: u32) -> bool {
+    let parity = (drives / 2) as u8;
+    let setting = Setting { drives, parity, purge_pause: Some(SECOND / 5), ..Setting::default() };
+    tell(seed, setting, async move |story: &Story| {
+        story.pass(10 * SECOND).await;
+        let (store, other) = (story.store(), story.store());
+        // The purge turns only while it finds something to purge.
+        story.world.spawn(async move {
+            let key = Bytes::from_static(b"passing");
+            while let Ok(id) = other.create_upload(BUCKET, &key, NewUpload::default()).await {
+                drop(other.abort_upload(BUCKET, &key, &id).await);
+                basalt_engine::seam::Clock::sleep(other.runtime(), SECOND / 7).await;
+            }
+        });
+        story.pass(SECOND).await;
+        if earlier_writes > 0 {
+            story.put("key", 100).await.expect("it is written");
+        }
+        if earlier_writes > 1 {
+            let (key, condition) = (KEY.clone(), Condition::None);
+            let deletion = Deletion { key, version: None, condition, may_govern: false };
+            store.delete(BUCKET, &deletion).await.expect("it is deleted");
+        }
+        let (bucket, key, class) = (BUCKET.to_owned(), KEY.clone(), StorageClass::Standard);
+        let (metadata, tags, condition) = (Vec::new(), Vec::new(), Condition::None);
+        let put = Put { bucket, key, size: 0, class, metadata, tags, condition };
+        let seen = store.generation(SET);
+        let written = store.put(put, &mut Delaying(story, slow_ppm)).await;
+        let stored = store.head(BUCKET, &KEY, None).await.map(|info| info.size);
+        let case = format!("seed {seed}, {drives} drives, {earlier_writes} earlier writes");
+        assert_eq!((written.err(), stored), (None, Ok(0)), "{case}");
+        has_expired(seen, store.generation(SET))
+    })
+}
+
+#[test]
+fn a_write_that_two_turns_overtake_learns_its_outcome() {
+    for earlier_writes in 0..3 {
+        for drives in [1, 2, 4] {
+            assert!(write(0, drives, 1_000_000, earlier_writes), "it was not overtaken");
+            let partly = (1..5).filter(|seed| write(*seed, drives, 500_000, earlier_writes));
+            assert!(partly.count() > 0, "none was overtaken");
+        }
+    }
+}
