@@ -53,7 +53,7 @@ use nemesis::{Fault, Nemesis};
 use node::Machine;
 pub use options::Options;
 use place::Place;
-use rest::{CLOSERS_ARE_GONE, come_to_rest, judge_buckets, write_to_every_bucket};
+use rest::{come_to_rest, judge_buckets, write_to_every_bucket};
 use streams::Weather;
 
 /// After everything is put right, the nodes have to be at rest within this.
@@ -348,8 +348,6 @@ async fn script(
             break;
         }
         assert!(attempt < 4, "the versions cannot be removed");
-        // A deletion whose outcome is not known may have left the bucket closing, however soon the nodes rest.
-        runtime.sleep(CLOSERS_ARE_GONE).await;
         come_to_rest(&runtime, &shared, &machine).await;
     }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::generation::has_expired;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
 use basalt_server::object::{Condition, Deletion, Error, Put, StorageClass};
@@ -18,7 +17,7 @@ use super::node::{self, Machine};
 use super::{REST_MAX, inspect, story};
 
 /// After this nobody counts any more on who was deleting a bucket.
-pub(super) const CLOSERS_ARE_GONE: Duration = Duration::from_secs(11);
+const CLOSERS_ARE_GONE: Duration = Duration::from_secs(11);
 /// A drive that is down for this long afterwards is exchanged, and one that is damaged: it may only have been read
 /// wrong, and is read again after 10, 30 and 70 s.
 const EXCHANGE_AFTER: Duration = Duration::from_secs(30);
@@ -61,14 +60,7 @@ pub(super) async fn write_to_every_bucket(
             };
             let write =
                 || async { store.put(put.clone(), &mut story::Whole::new(Bytes::new())).await };
-            let before: Vec<_> = store.sets().map(|set| store.generation(set)).collect();
             let mut written = write().await;
-            if let Err(Error::Unknown { set, .. }) = written
-                && has_expired(before[usize::from(set.0)], store.generation(set))
-            {
-                // Here a message may take longer than two turns.
-                written = write().await;
-            }
             if written.is_err() && may_be_apart {
                 // Where clocks are apart, whoever meets a closing first looks on for a while.
                 store.runtime().clone().sleep(CLOSERS_ARE_GONE).await;

@@ -439,8 +439,6 @@ impl Client {
         match answer {
             Answer::Done(Ok(())) => true,
             Answer::Done(Err(Error::Unavailable { .. } | Error::Unknown { .. })) => false,
-            // It has met an earlier try whose outcome was not known, and finished that.
-            Answer::Done(Err(Error::Conflict)) => false,
             Answer::Done(Err(error)) => panic!("without versions the bucket is empty: {error}"),
             Answer::Lost => panic!("nobody dies any more"),
         }
