@@ -22,6 +22,7 @@ mod put;
 pub(crate) mod redundancy;
 pub mod repair;
 mod replication;
+mod set_aside;
 pub mod store;
 mod tagging;
 #[cfg(test)]

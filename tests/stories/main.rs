@@ -6,9 +6,11 @@ mod busy;
 mod degraded;
 mod lasting;
 mod late;
+mod many_versions;
 mod overtaken;
 mod purge;
 mod restarts;
+mod set_aside;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

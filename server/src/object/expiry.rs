@@ -5,7 +5,7 @@
 //! record that was judged and on its standing. So a pass may stop anywhere, and several may run at once.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,11 +22,13 @@ use super::api::{
 use super::bucket::rules::Edition;
 use super::delete::Deleter;
 use super::error::{Error, Result};
+use super::set_aside::SetAside;
 use super::store::Store;
-use super::tier::Trip;
+use super::tier::{Outages, Trip};
 use super::version::annex::check_removal;
 use crate::lifecycle::{Due, Leaving, Rules, Seen, Standing, Succession};
 
+const JOB: &str = "lifecycle";
 const PAGE: u32 = 500;
 const KEYS_IN_FLIGHT: usize = 32;
 const TRANSITIONS_IN_FLIGHT: usize = 8;
@@ -76,8 +78,9 @@ pub struct Pass<M: Mailbox, R: Runtime> {
     succession: Succession,
     uploads_after: Option<UploadsFrom>,
     bookmarked: Moment,
-    /// Whether each works that was needed so far. One that has failed is left to the next pass.
-    tiers: RefCell<BTreeMap<String, bool>>,
+    /// The tiers that were needed so far.
+    checked: RefCell<BTreeSet<String>>,
+    outages: Outages,
 }
 
 impl<M: Mailbox, R: Runtime> Pass<M, R> {
@@ -104,7 +107,8 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
             succession: Succession::default(),
             uploads_after: None,
             bookmarked: store.runtime().now(),
-            tiers: RefCell::default(),
+            checked: RefCell::default(),
+            outages: Outages::default(),
         }))
     }
 
@@ -146,7 +150,10 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
     async fn judge(&mut self, prefix: Bytes) -> Result<Vec<Due>> {
         let (bucket, after) = (self.bucket.clone(), self.after.clone());
         let list = ListVersions { bucket, prefix, delimiter: None, after, limit: self.page };
-        let listing = self.store.list_versions(list).await?;
+        // Versions that are left out make the others look newer, so nothing becomes due by that.
+        let aside = SetAside::new(JOB);
+        let listing = self.store.list_versions_for(list, Some(&aside)).await?;
+        self.store.count_expiry(|counts| counts.failures += aside.count());
         self.store.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
         let now_ms = self.store.runtime().wall().0;
         let versions = listing.entries.into_iter().filter_map(|entry| seen(entry, now_ms));
@@ -167,7 +174,7 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         }
     }
 
-    /// In order, up to the first that stays.
+    /// In order, up to the first that has changed since it was judged. One that fails holds up no other.
     async fn expire_of_key(&self, dues: &[Due], announce: &impl AsyncFn(&Deletion, Deleted)) {
         for due in dues {
             let version = (due.standing != Standing::Current).then_some(due.name);
@@ -182,7 +189,11 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
                     )
                     .await
             };
-            let Some(deleted) = self.noted(&due.key, expiring.await) else { break };
+            let outcome = expiring.await;
+            if outcome.as_ref().is_err_and(has_changed) {
+                break;
+            }
+            let Some(deleted) = self.noted(&due.key, outcome) else { continue };
             self.store.count_expiry(|counts| counts.expired += 1);
             announce(&deletion, deleted).await;
         }
@@ -191,8 +202,7 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
     async fn take_to_tiers(&self, leaving: &[Leaving]) {
         // Each version that is begun with leaves a receipt, so a tier that is down is found out before.
         for Leaving { key, tier, .. } in leaving {
-            if !self.tiers.borrow().contains_key(tier) {
-                self.tiers.borrow_mut().insert(tier.clone(), true);
+            if self.checked.borrow_mut().insert(tier.clone()) {
                 self.noted(key, self.store.trip(tier, Trip::Check).await);
             }
         }
@@ -202,8 +212,15 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         };
         let taking =
             stream::iter(leaving).for_each_concurrent(TRANSITIONS_IN_FLIGHT, async |leaving| {
-                if self.tiers.borrow()[&leaving.tier] {
-                    self.noted(&leaving.key, take(leaving).await);
+                if self.outages.is_down(&leaving.tier) {
+                    return;
+                }
+                match take(leaving).await {
+                    Ok(_) => self.outages.note_success(&leaving.tier),
+                    Err(error) if self.outages.is_of_one_item(&self.store, &error).await => {
+                        self.set_aside(&leaving.key, &error);
+                    }
+                    failed => drop(self.noted(&leaving.key, failed)),
                 }
             });
         taking.await;
@@ -214,7 +231,9 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         let (bucket, prefix, after) =
             (self.bucket.clone(), Bytes::new(), self.uploads_after.take());
         let list = ListUploads { bucket, prefix, delimiter: None, after, limit: self.page };
-        let listing = self.store.list_uploads(list).await?;
+        let aside = SetAside::new(JOB);
+        let listing = self.store.list_uploads_for(list, Some(&aside)).await?;
+        self.store.count_expiry(|counts| counts.failures += aside.count());
         let now_ms = self.store.runtime().wall().0;
         for entry in listing.entries {
             let ListedUpload::Upload(upload) = entry else { continue };
@@ -249,25 +268,31 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
 
     /// Counts a failure. That something has changed since it was judged is none.
     fn noted<T>(&self, key: &Bytes, outcome: Result<T>) -> Option<T> {
-        use Error::{NoSuchBucket, NoSuchKey, NoSuchUpload, NoSuchVersion, PreconditionFailed};
         match &outcome {
-            Ok(_)
-            | Err(PreconditionFailed | NoSuchKey | NoSuchVersion | NoSuchUpload | NoSuchBucket) => {
-            }
+            Ok(_) => {}
+            Err(error) if has_changed(error) => {}
             Err(Error::Tier { tier, reason }) => {
-                if self.tiers.borrow_mut().insert(tier.clone(), false) == Some(true) {
+                if self.outages.note_down(tier) {
                     let text = "versions stay on the drives while their tier fails; see `mc ilm tier check`";
                     tracing::warn!(bucket = self.bucket, tier, reason, "{text}");
                     self.store.count_expiry(|counts| counts.failures += 1);
                 }
             }
-            Err(error) => {
-                tracing::debug!(bucket = self.bucket, ?key, %error, "what is due is left to the next pass");
-                self.store.count_expiry(|counts| counts.failures += 1);
-            }
+            Err(error) => self.set_aside(key, error),
         }
         outcome.ok()
     }
+
+    fn set_aside(&self, key: &Bytes, error: &Error) {
+        self.store.set_aside(JOB, (&self.bucket, key), error);
+        self.store.count_expiry(|counts| counts.failures += 1);
+    }
+}
+
+/// Whether the error only says that something has changed since it was judged.
+fn has_changed(error: &Error) -> bool {
+    use Error::{NoSuchBucket, NoSuchKey, NoSuchUpload, NoSuchVersion, PreconditionFailed};
+    matches!(error, PreconditionFailed | NoSuchKey | NoSuchVersion | NoSuchUpload | NoSuchBucket)
 }
 
 fn seen(entry: ListedVersion, now_ms: u64) -> Option<Seen> {

@@ -217,16 +217,18 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     /// As [`Self::partition_of`], for who does not know the bucket's name; `None` where that is gone.
     pub(super) async fn partition_of_key(&self, key: &Key) -> Result<Option<Partition>> {
-        let known = self.homes().buckets.borrow().get(&key.bucket()).cloned();
-        let bucket = match known {
-            Some(known) => known,
-            None => {
-                let found = self.name_of_bucket(key.bucket()).await?;
-                self.homes().remember(key.bucket(), found.clone());
-                found
-            }
-        };
+        let bucket = self.remembered_name_of(key.bucket()).await?;
         Ok(bucket.and_then(|bucket| self.partition_of(&bucket, key)))
+    }
+
+    /// The name of a bucket; `None` where it is gone.
+    pub(super) async fn remembered_name_of(&self, bucket: Incarnation) -> Result<Option<String>> {
+        if let Some(known) = self.homes().buckets.borrow().get(&bucket) {
+            return Ok(known.clone());
+        }
+        let found = self.name_of_bucket(bucket).await?;
+        self.homes().remember(bucket, found.clone());
+        Ok(found)
     }
 
     /// The partition of a key by what drives call it, or of the object that it belongs to.

@@ -12,6 +12,7 @@
 //! set does not show what is sealed here, it is looked up there.
 
 mod pages;
+mod skipping;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,6 +27,7 @@ use bytes::Bytes;
 use super::api::{List, ListFrom, Listed, ListedObject, Listing, Metadata, StorageClass, Tags};
 use super::error::Result;
 use super::metadata::{decode_checksums, decode_metadata};
+use super::set_aside::{SetAside, or_aside};
 use super::store::Store;
 use super::tier::stub::tier_of;
 
@@ -198,6 +200,10 @@ pub(super) struct Range {
     markers: bool,
     seals: Seals,
     page_keys: u32,
+    /// Of a background job, which skips keys that cannot be listed or read.
+    aside: Option<SetAside>,
+    /// Pages are shorter after one has failed.
+    narrowed_to: u32,
     /// Where the next page begins; `None` at the end.
     next: Option<Option<ListAfter>>,
     found: VecDeque<Found>,
@@ -216,6 +222,8 @@ impl Range {
             markers: false,
             seals: Seals::Since(None),
             page_keys: PAGE_KEYS,
+            aside: None,
+            narrowed_to: PAGE_KEYS,
             next: Some(after),
             found: VecDeque::new(),
         }
@@ -238,6 +246,11 @@ impl Range {
 
     pub(super) fn grouped_by(self, delimiter: Option<Bytes>) -> Self {
         Self { delimiter, ..self }
+    }
+
+    /// With `aside`, keys that cannot be listed or read are left out, and noted there.
+    pub(super) fn setting_aside(self, aside: Option<&SetAside>) -> Self {
+        Self { aside: aside.cloned(), ..self }
     }
 
     /// Nothing more of it.
@@ -276,7 +289,9 @@ impl Range {
             match self.found.pop_front() {
                 Some(Found::Live(key, slot, record)) => return Ok(Some((key, slot, record))),
                 Some(Found::Sealed(key)) => {
-                    if let Some((slot, record)) = self.look_at(store, &key).await? {
+                    let head = self.look_at(store, &key).await;
+                    let head = or_aside((store, self.aside.as_ref()), &key, head).await?;
+                    if let Some((slot, record)) = head.flatten() {
                         return Ok(Some((key, slot, record)));
                     }
                 }
@@ -296,8 +311,9 @@ impl Range {
             match self.found.pop_front() {
                 Some(Found::Live(key, _, record)) => return Ok(Some((key, record))),
                 Some(Found::Sealed(key)) => {
-                    let read = store.for_records().read_key_here(self.set, &key).await?;
-                    if let Some((_, record)) = read.head() {
+                    let read = store.for_records().read_key_here(self.set, &key).await;
+                    let read = or_aside((store, self.aside.as_ref()), &key, read).await?;
+                    if let Some((_, record)) = read.as_ref().and_then(|read| read.head()) {
                         return Ok(Some((key, record.clone())));
                     }
                 }
@@ -331,17 +347,28 @@ impl Range {
             if let Some(page) = self.agreed_page(store, after.clone()).await? {
                 self.next = page.fingerprint.next.map(Some);
                 for entry in page.entries {
-                    self.take_agreed(store, entry).await?;
+                    let key = entry.key.clone();
+                    let taken = self.take_agreed(store, entry).await;
+                    or_aside((store, self.aside.as_ref()), &key, taken).await?;
                 }
+                self.narrowed_to = PAGE_KEYS.min(2 * self.narrowed_to);
                 continue;
             }
-            let pages = self.pages(store, after).await?;
+            let pages = match self.pages(store, after.clone()).await {
+                Ok(pages) => pages,
+                Err(error) => {
+                    Box::pin(self.skip_failure(store, after, error)).await?;
+                    continue;
+                }
+            };
+            self.narrowed_to = PAGE_KEYS.min(2 * self.narrowed_to);
             // What is certain ends where the shortest page does.
             let ends = pages.iter().filter_map(|page| page.fingerprint.next.clone());
             let bound = ends.min_by(by_position);
             let merged = merge(pages, bound.as_ref());
             for (position, entries) in merged {
-                self.settle_entry(store, position, entries).await?;
+                let settled = self.settle_entry(store, position.clone(), entries).await;
+                or_aside((store, self.aside.as_ref()), &position, settled).await?;
             }
             self.next = bound.map(Some);
         }

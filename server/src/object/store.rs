@@ -28,10 +28,13 @@ use super::payload::admission::Admission;
 use super::payload::hashing::Hashing;
 use super::payload::layout::Spread;
 use super::payload::read::WindowCounts;
+use super::pools::takeover::TakenOver;
 use super::repair::lost::Missed;
 use super::replication::KnownRules;
+use super::set_aside::Reported;
 use super::tier::Carrier;
 use super::upload::family::Ending;
+use super::version::cache::VersionCache;
 
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 /// Of the room for payload on its way to drives, this part again is for bodies whose size is not known.
@@ -107,6 +110,9 @@ struct Core<M, R> {
     expiry: RefCell<ExpiryCounts>,
     settled: Cell<(u64, Moment)>,
     ending: RefCell<Ending>,
+    version_cache: VersionCache,
+    taken_over: TakenOver,
+    reported: Reported,
     hashing: Hashing,
     writing: Admission,
     reading: Admission,
@@ -181,6 +187,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             expiry: RefCell::default(),
             settled: Cell::default(),
             ending: RefCell::default(),
+            version_cache: VersionCache::default(),
+            taken_over: TakenOver::default(),
+            reported: Reported::default(),
             hashing: Hashing::default(),
             writing: Admission::new(deployment.admitted_bytes_max),
             reading: Admission::new(deployment.admitted_bytes_max),
@@ -247,6 +256,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
     pub(super) fn ending(&self) -> &RefCell<Ending> {
         &self.core.ending
+    }
+    pub(super) fn version_cache(&self) -> &VersionCache {
+        &self.core.version_cache
+    }
+    pub(super) fn taken_over(&self) -> &TakenOver {
+        &self.core.taken_over
+    }
+    pub(super) fn reported(&self) -> &Reported {
+        &self.core.reported
     }
     /// Room for payload on its way to drives.
     pub(super) fn writing(&self) -> &Admission {

@@ -7,6 +7,7 @@
 //! sees nothing in the clear, and nothing that it has altered is given out.
 
 pub(super) mod fetching;
+mod outages;
 mod receipt;
 pub(super) mod stub;
 pub(super) mod sweep;
@@ -22,6 +23,7 @@ use futures_util::future::LocalBoxFuture;
 use super::api::Span;
 use super::error::{Error, Result};
 use super::store::Store;
+pub(super) use outages::Outages;
 
 /// What is asked of a tier. Names are those below its prefix.
 #[derive(Clone, Debug)]

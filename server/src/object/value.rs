@@ -15,6 +15,7 @@ use super::error::Result;
 use super::key::head::KeyRead;
 use super::key::register::Write;
 use super::list::Range;
+use super::set_aside::SetAside;
 use super::store::Store;
 
 /// Longest value that stands in its record, in bytes.
@@ -34,6 +35,11 @@ pub struct Values {
 }
 
 impl Values {
+    /// For a background job, which skips values that cannot be listed.
+    pub(super) fn setting_aside(self, aside: &SetAside) -> Self {
+        Self { range: self.range.setting_aside(Some(aside)), ..self }
+    }
+
     /// A name without its folder, and the value; `None` at the end.
     pub async fn next<M: Mailbox, R: Runtime>(
         &mut self,

@@ -8,6 +8,7 @@
 mod anew;
 pub(super) mod annex;
 pub(super) mod archive;
+pub(super) mod cache;
 pub(super) mod version_list;
 
 use basalt_engine::generation::is_bridge;

@@ -35,7 +35,7 @@ impl Range {
             }
         };
         let (prefix, delimiter) = (self.prefix.clone(), self.delimiter.clone());
-        let (markers, limit) = (self.markers, self.page_keys);
+        let (markers, limit) = (self.markers, self.page_keys.min(self.narrowed_to));
         Ok(ListRequest { prefix, after, delimiter, markers, seals, limit })
     }
 

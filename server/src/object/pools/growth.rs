@@ -167,7 +167,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 for (key, taken) in keys.iter().zip(taken) {
                     if let Err(error) = taken {
                         walked.failed += 1;
-                        tracing::debug!(set = one.from.0, ?key, %error, "a key is not moved yet");
+                        self.set_key_aside("rebalance", key, &error).await;
                     }
                 }
             }

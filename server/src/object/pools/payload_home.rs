@@ -7,11 +7,15 @@
 //!
 //! Until that tombstone the source has everything. It is decided only once every drive of the key's new set has
 //! said that it holds its record and its shards: what is read again from there cannot be missing here.
+//!
+//! The seals of one object are worked on together, so that its versions are walked once for all of them.
+
+use std::collections::BTreeSet;
 
 use basalt_engine::record::{Fields, Kind, Layout, Record};
 use basalt_engine::request::Orphan;
 use basalt_engine::seam::Runtime;
-use basalt_engine::units::{Key, Keyspace, SetIndex};
+use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::join_all;
 
@@ -22,12 +26,16 @@ use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
 use crate::object::list::Range;
 use crate::object::repair::settle::Settled;
+use crate::object::set_aside::SetAside;
 use crate::object::store::Store;
 use crate::object::upload::object_key;
-use crate::object::version::{Which, archived_in, archives_of};
+use crate::object::version::{Which, archived_in, archives_of, may_have_archives};
 
-/// Seals that are worked on at the same time.
+const JOB: &str = "rebalance";
+/// Objects that are worked on at the same time.
 const IN_FLIGHT: usize = 4;
+/// Seals of one object that are in memory together.
+const SEALS_MAX: usize = 8192;
 /// Keyspaces whose logs move, in the order in which their payload does.
 const SPACES: [Keyspace; 4] =
     [Keyspace::Objects, Keyspace::Versions, Keyspace::Uploads, Keyspace::Parts];
@@ -43,6 +51,31 @@ pub struct Followed {
     pub bytes: u64,
 }
 
+/// The payloads that the versions of an object list.
+pub(super) struct Listed {
+    pub payloads: BTreeSet<PayloadId>,
+    /// A version is lost, and may have listed others.
+    pub has_lost: bool,
+}
+
+type Seal = (Key, Record);
+
+/// The seals of one keyspace and bucket on a set, object by object.
+struct Seals {
+    range: Range,
+    /// The first one of the next object.
+    ahead: Option<Seal>,
+}
+
+/// The key of the object that `key` belongs to.
+fn object_of(key: &Key) -> Option<Key> {
+    match key.space() {
+        Keyspace::Versions => archived_in(key).map(|(object, _)| object),
+        Keyspace::Uploads | Keyspace::Parts => object_key(key),
+        Keyspace::Objects | Keyspace::System => Some(key.clone()),
+    }
+}
+
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Brings payload home that the set still has for keys that left it. `progress` is called now and then.
     pub async fn follow_logs(
@@ -50,101 +83,157 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         set: SetIndex,
         mut progress: impl FnMut(Followed),
     ) -> Result<Followed> {
-        let mut followed = Followed::default();
+        let (mut followed, aside) = (Followed::default(), SetAside::new(JOB));
         for space in SPACES {
             for incarnation in self.incarnations(set, &[space]).await? {
-                let prefix = Key::new(space, incarnation, b"");
-                let mut range = Range::all(set, prefix).with_markers().with_seals();
+                let range = Range::all(set, Key::new(space, incarnation, b""));
+                let range = range.with_markers().with_seals().setting_aside(Some(&aside));
+                let mut seals = Seals { range, ahead: None };
                 loop {
-                    let seals = self.next_seals(set, &mut range).await?;
-                    if seals.is_empty() {
+                    let objects = self.next_seals(set, &mut seals).await?;
+                    if objects.is_empty() {
                         break;
                     }
-                    let ends = seals.iter().map(|(key, seal)| self.end_seal(set, key, seal));
-                    for ((key, seal), ended) in seals.iter().zip(join_all(ends).await) {
-                        followed.seals += 1;
+                    let ends = objects.iter().map(|seals| self.end_seals(set, seals));
+                    for (seals, ended) in objects.iter().zip(join_all(ends).await) {
+                        followed.seals += seals.len() as u64;
                         match ended {
-                            Ok(true) => {
-                                followed.ended += 1;
-                                followed.bytes += seal.size();
+                            Ok(ended) => {
+                                followed.ended += ended.len() as u64;
+                                followed.bytes += ended.iter().map(|seal| seal.size()).sum::<u64>();
                             }
-                            Ok(false) => {}
-                            Err(error) => {
-                                tracing::debug!(set = set.0, ?key, %error, "payload not moved yet");
-                            }
+                            Err(error) => self.set_key_aside(JOB, &seals[0].0, &error).await,
                         }
                     }
                     progress(followed);
                 }
             }
         }
+        // What could not be listed may be seals, so the set is not at rest.
+        followed.seals += aside.count();
         Ok(followed)
     }
 
-    /// The next seals that have payload, or will be purged once they are over.
-    async fn next_seals(&self, set: SetIndex, range: &mut Range) -> Result<Vec<(Key, Record)>> {
-        let mut seals = Vec::new();
-        while seals.len() < IN_FLIGHT {
-            let Some((key, record)) = range.next_here(self).await? else { break };
-            if record.kind() == Kind::Moved
-                && (record.payload_count() > 0 || self.generation(set) > 0)
-            {
-                seals.push((key, record));
+    /// The next seals that have payload, or will be purged once they are over: those of a few objects, by object.
+    async fn next_seals(&self, set: SetIndex, seals: &mut Seals) -> Result<Vec<Vec<Seal>>> {
+        let mut objects: Vec<Vec<Seal>> = Vec::new();
+        loop {
+            let next = match seals.ahead.take() {
+                None => seals.range.next_here(self).await?,
+                ahead => ahead,
+            };
+            let Some((key, record)) = next else { return Ok(objects) };
+            let is_due = record.payload_count() > 0 || self.generation(set) > 0;
+            if record.kind() != Kind::Moved || !is_due {
+                continue;
+            }
+            let is_full = objects.len() == IN_FLIGHT;
+            let same = objects.last_mut().filter(|last| object_of(&last[0].0) == object_of(&key));
+            match same {
+                Some(same) if same.len() < SEALS_MAX => same.push((key, record)),
+                None if !is_full => objects.push(vec![(key, record)]),
+                _ => {
+                    seals.ahead = Some((key, record));
+                    return Ok(objects);
+                }
             }
         }
-        Ok(seals)
     }
 
-    /// Answers whether nothing needs the payload of the seal any more, which is over then.
-    async fn end_seal(&self, set: SetIndex, key: &Key, seal: &Record) -> Result<bool> {
-        if let Some(home) = self.home_of(key).await? {
-            // Whoever sealed it may not have lived to bring the log over.
-            let at_home = self.read_key(home, key).await?;
-            let object = match key.space() {
-                Keyspace::Versions => archived_in(key).map(|(object, _)| object),
-                Keyspace::Uploads | Keyspace::Parts => object_key(key),
-                Keyspace::Objects | Keyspace::System => Some(key.clone()),
-            };
-            let head = sealed(seal).map(|sealed| sealed.head.1);
-            if let Some(object) = object {
-                if !self.bring_payloads(home, &object).await? {
-                    return Ok(false);
-                }
-                if let Some(head) = &head {
-                    self.end_rewriting(home, &object, head.version()).await?;
-                }
+    /// Ends those seals of one object whose payload nothing needs any more, and answers them.
+    async fn end_seals<'a>(&self, set: SetIndex, seals: &'a [Seal]) -> Result<Vec<&'a Record>> {
+        let (home, object) = (self.home_of(&seals[0].0).await?, object_of(&seals[0].0));
+        let mut at_home = vec![None; seals.len()];
+        if let Some(home) = home {
+            for ((key, _), at_home) in seals.iter().zip(&mut at_home) {
+                // Whoever sealed it may not have lived to bring the log over.
+                let read = self.read_key(home, key).await?;
+                *at_home = read.head().map(|(_, record)| record.operation());
             }
-            let operation = head.map_or(seal.operation(), |record| record.operation());
-            let is_current = at_home.head().is_some_and(|(_, now)| now.operation() == operation);
-            // Markers and uploads have no payload to wait for, and are not to rest on fewer drives than before.
-            if seal.payload_count() == 0
-                && is_current
-                && matches!(self.settle_key(home, key).await?, Settled::OnLiveDrives)
+            if let Some(object) = &object
+                && !self.bring_payloads(home, object).await?
             {
-                return Ok(false);
-            }
-            let orphan = seal.payloads().next().map(|layout| Orphan {
-                payload: layout.payload,
-                key: key.clone(),
-                operation,
-                former_life: true,
-                sealed: true,
-                idle: std::time::Duration::ZERO,
-            });
-            if let Some(orphan) = orphan
-                && self.needs_orphan(home, &orphan).await?
-            {
-                return Ok(false);
+                return Ok(Vec::new());
             }
         }
+        let (mut ended, mut listed) = (Vec::new(), None);
+        for (seal, at_home) in seals.iter().zip(at_home) {
+            let ending = async {
+                match home {
+                    Some(home) if self.needs_seal(home, seal, at_home, &mut listed).await? => {
+                        Ok(false)
+                    }
+                    _ => self.end_seal(set, &seal.0, &seal.1).await.map(|()| true),
+                }
+            };
+            match ending.await {
+                Ok(has_ended) => ended.extend(has_ended.then_some(&seal.1)),
+                Err(error) => self.set_key_aside(JOB, &seal.0, &error).await,
+            }
+        }
+        Ok(ended)
+    }
+
+    /// Whether a seal has to stay, though all versions of its object are whole at `home`. `at_home` is the operation of
+    /// its key's head there.
+    async fn needs_seal(
+        &self,
+        home: SetIndex,
+        (key, seal): &Seal,
+        at_home: Option<OperationId>,
+        listed: &mut Option<Listed>,
+    ) -> Result<bool> {
+        let (object, head) = (object_of(key), sealed(seal).map(|sealed| sealed.head.1));
+        if let (Some(object), Some(head)) = (&object, &head) {
+            self.end_rewriting(home, object, head.version(), listed).await?;
+        }
+        let operation = head.map_or(seal.operation(), |record| record.operation());
+        let is_current = at_home == Some(operation);
+        let Some(Layout { payload, .. }) = seal.payloads().next() else {
+            // Markers and uploads have no payload to wait for, and are not to rest on fewer drives than before.
+            return Ok(is_current && self.settle_key(home, key).await? == Settled::OnLiveDrives);
+        };
+        if let (Some(object), Keyspace::Objects | Keyspace::Versions) = (&object, key.space()) {
+            // A payload that no version lists is never listed again, so the walk may be older than this seal's turn.
+            let listed = self.listed_once(home, object, listed).await?;
+            return Ok(is_current || listed.payloads.contains(&payload));
+        }
+        let (key, idle) = (key.clone(), std::time::Duration::ZERO);
+        let orphan = Orphan { payload, key, operation, former_life: true, sealed: true, idle };
+        self.needs_orphan(home, &orphan).await
+    }
+
+    /// What the versions of `object` list, unless that is `known` already.
+    pub(super) async fn listed_once<'a>(
+        &self,
+        home: SetIndex,
+        object: &Key,
+        known: &'a mut Option<Listed>,
+    ) -> Result<&'a Listed> {
+        if let Some(listed) = known.take() {
+            return Ok(known.insert(listed));
+        }
+        let head = self.decide_head(home, object).await?;
+        let (mut payloads, is_all) = match may_have_archives(head.as_ref()) {
+            true => self.payloads_archived(home, object, &|_| true).await?,
+            false => (BTreeSet::new(), true),
+        };
+        let mut has_lost = false;
+        if let Some((_, record)) = &head {
+            payloads.extend(self.payloads_of(object, record).await?.iter().map(|one| one.payload));
+            has_lost = record.kind() == Kind::Lost || !is_all;
+        }
+        Ok(known.insert(Listed { payloads, has_lost }))
+    }
+
+    async fn end_seal(&self, set: SetIndex, key: &Key, seal: &Record) -> Result<()> {
         let read = self.read_key_here(set, key).await?;
         if read.head().is_none_or(|(_, record)| record.operation() != seal.operation()) {
-            return Ok(true);
+            return Ok(());
         }
         // It goes on saying whether there were versions, whose archives may have seals of their own.
         let tombstone = self.tombstone().with_lineage(seal.lineage());
-        self.write_key(set, Write::unsealing(key.clone(), tombstone, &read)).await?;
-        Ok(true)
+        self.write_key(set, Write::unsealing(key.clone(), tombstone, &read)).await
     }
 
     /// Writes payloads again that versions of an object have on other sets than the one where it lives. Answers
@@ -160,8 +249,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 let archived = self.read_key(home, &archive).await?;
                 let which = archived_in(&archive).map(|(_, which)| which);
                 if let (Some(which), Some((_, record))) = (which, archived.head()) {
-                    are_whole &=
-                        self.bring_payload(home, &archive, record, which, &archived).await?;
+                    let brought =
+                        self.bring_payload(home, &archive, record, which, &archived).await;
+                    if let Err(error) = &brought {
+                        self.set_key_aside(JOB, &archive, error).await;
+                    }
+                    are_whole &= brought == Ok(true);
                 }
             }
         }

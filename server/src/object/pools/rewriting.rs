@@ -17,6 +17,7 @@ use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
+use super::payload_home::Listed;
 use crate::object::api::{Condition, Source, StorageClass};
 use crate::object::error::{Error, Result};
 use crate::object::key::head::KeyRead;
@@ -57,6 +58,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         home: SetIndex,
         object: &Key,
         version: VersionId,
+        listed: &mut Option<Listed>,
     ) -> Result<()> {
         let place = Place { set: home, first_drive: DriveIndex(0) };
         let names = upload_of(place, object, version);
@@ -64,11 +66,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if before.live().is_none() {
             return Ok(());
         }
-        let listed = self.payloads_listed(home, object, &|_| true).await?;
-        // Of an object that is lost nobody can say what it lists.
-        let is_lost = listed.is_none() && self.decide_head(home, object).await?.is_some();
-        let listed = listed.unwrap_or_default();
-        self.end_parts(&names, |payload| is_lost || listed.contains(&payload)).await?;
+        let Listed { payloads, has_lost } = self.listed_once(home, object, listed).await?;
+        self.end_parts(&names, |payload| *has_lost || payloads.contains(&payload)).await?;
         self.end_upload(&names, &before).await
     }
 }

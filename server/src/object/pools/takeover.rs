@@ -6,6 +6,9 @@
 //!
 //! Seals end, and their ends are purged. So what the source tells counts only if the key is absent at home afterwards too.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex};
 use basalt_net::lookup::Found;
@@ -26,6 +29,14 @@ use crate::placement::assignment::{Assignment, Move};
 const ATTEMPTS: u32 = 16;
 /// Logs of one object that are taken over at the same time.
 const IN_FLIGHT: usize = 32;
+
+/// Objects of which a core remembers that all archives are taken over.
+const TAKEN_OVER_MAX: usize = 1024;
+
+/// The objects whose archives have all been taken over, each with the number of the assignment. The source of an open move
+/// gets no further archive that counts: a writer archives at the key's new set.
+#[derive(Default)]
+pub(in crate::object) struct TakenOver(RefCell<BTreeSet<(u32, SetIndex, Key)>>);
 
 /// Where the log of a key may be that is absent where it lives.
 pub(in crate::object) struct Source {
@@ -197,9 +208,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     ) -> Result<()> {
         self.assignment().await?;
         self.wait_for_opening(home).await?;
-        let Some(from) = self.homes().known().move_to(home).map(|one| one.from) else {
+        let assignment = self.homes().known();
+        let Some(from) = assignment.move_to(home).map(|one| one.from) else { return Ok(()) };
+        let object = (assignment.number, home, prefix.clone());
+        if self.taken_over().0.borrow().contains(&object) {
             return Ok(());
-        };
+        }
+        let mut count = 0;
         let over_there = self.for_records();
         let mut range = Range::all(from, prefix.clone()).with_markers().with_seals();
         loop {
@@ -207,13 +222,22 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let page = Box::pin(range.next_page(&over_there)).await?;
             let keys: Vec<Key> = page.iter().map(|found| found.key().clone()).collect();
             if keys.is_empty() {
-                return Ok(());
+                break;
             }
+            count += keys.len();
             for keys in keys.chunks(IN_FLIGHT) {
                 let taken = join_all(keys.iter().map(|key| self.read_key(home, key))).await;
                 taken.into_iter().collect::<Result<Vec<KeyRead>>>()?;
             }
         }
+        if prefix.space() == Keyspace::Versions && count > 1 {
+            let mut taken_over = self.taken_over().0.borrow_mut();
+            if taken_over.len() >= TAKEN_OVER_MAX {
+                taken_over.clear();
+            }
+            taken_over.insert(object);
+        }
+        Ok(())
     }
 
     /// Has W drives of the key's new set know what its log ended with.

@@ -10,7 +10,7 @@ use basalt_engine::seam::Runtime;
 use basalt_engine::units::{Incarnation, Key, Keyspace};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::tab::Tab;
@@ -26,6 +26,7 @@ use crate::object::home::Home;
 use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
 use crate::object::list::Range;
+use crate::object::set_aside::SetAside;
 use crate::object::store::Store;
 use crate::object::version::VersionName;
 use crate::object::version::archive::Version;
@@ -37,6 +38,8 @@ const PAGE: u32 = 500;
 const KEYS_IN_FLIGHT: usize = 16;
 /// Rules that their bucket does not name after this have failed to be set.
 const NAMING_TAKES_MS: u64 = 10 * 60 * 1000;
+/// Between a walk that has skipped versions and the next one.
+const REPEAT_AFTER_MS: u64 = 60 * 1000;
 
 /// The removal of a version, of which targets are to hear.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -51,6 +54,10 @@ pub struct OwedRemoval {
 
 /// Behind which version of which key the catching up goes on.
 type Bookmark = Option<(String, String)>;
+
+/// The bookmark of a walk that has skipped versions, and is repeated after its end. An empty key stands for the pause
+/// before that. Earlier releases cannot parse it, and begin anew.
+type AfterSkipping = (String, String, bool);
 
 fn chore_key(bucket: Incarnation, name: &str) -> Key {
     Key::new(Keyspace::System, bucket, name.as_bytes())
@@ -196,7 +203,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let key = chore_key(bucket.incarnation, CATCHING_UP);
         let before = self.read_key(SYSTEM_SET, &key).await?;
         let Some(chore) = before.live() else { return Ok(false) };
-        let bookmark: Bookmark = serde_json::from_slice(&chore.metadata()).unwrap_or_default();
+        let (bookmark, has_skipped) =
+            match serde_json::from_slice::<AfterSkipping>(&chore.metadata()) {
+                Ok((key, name, _)) if !key.is_empty() => (Some((key, name)), true),
+                Ok(_) if self.runtime().wall().0 < chore.modified_ms() + REPEAT_AFTER_MS => {
+                    return Ok(false);
+                }
+                _ => (
+                    serde_json::from_slice::<Bookmark>(&chore.metadata()).unwrap_or_default(),
+                    false,
+                ),
+            };
         // In this order: rules are named before their chore is written.
         let bucket = self.bucket(&bucket.name).await?;
         if let Ok(awaited) = serde_json::from_slice(&chore.metadata())
@@ -208,12 +225,19 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if bookmark.is_none() {
             self.runtime().sleep(2 * QUICK_WRITE).await;
         }
+        let aside = SetAside::new("replication of existing versions");
         let next = match self.replication(&bucket).await?.filter(|rules| rules.send_existing()) {
-            Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark).await?,
+            Some(rules) => self.catch_up_behind(&bucket, &rules, bookmark, &aside).await?,
             None => None,
         };
-        let left = next.is_some().then_some(&next);
-        match self.write_chore(key, (&before, before.condition()), left).await {
+        let after = (&before, before.condition());
+        let written = if has_skipped || aside.count() > 0 {
+            let (behind, name) = next.clone().unwrap_or_default();
+            self.write_chore(key, after, Some(&(behind, name, true))).await
+        } else {
+            self.write_chore(key, after, next.is_some().then_some(&next)).await
+        };
+        match written {
             // It has begun anew.
             Err(Error::PreconditionFailed | Error::NoSuchKey) => Ok(true),
             written => written.map(|()| next.is_some()),
@@ -225,13 +249,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         bucket: &Bucket,
         rules: &Rules,
         bookmark: Bookmark,
+        aside: &SetAside,
     ) -> Result<Bookmark> {
         let after = bookmark.and_then(|(key, name)| {
             Some(VersionsFrom::Version(key.into(), VersionName::parse(&name)?))
         });
         let (name, prefix) = (bucket.name.clone(), Bytes::new());
         let list = ListVersions { bucket: name, prefix, delimiter: None, after, limit: PAGE };
-        let listing = self.list_versions(list).await?;
+        let listing = self.list_versions_for(list, Some(aside)).await?;
         let lacking = lacking(bucket, rules, listing.entries);
         let keys: Vec<_> = lacking.chunk_by(|one, next| one.0 == next.0).collect();
         let named = rules.targets();
@@ -250,13 +275,16 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                             "a version is not replicated; write it again"
                         );
                     }
-                    noted => noted?,
+                    Err(error) => {
+                        let key = Key::new(Keyspace::Objects, bucket.incarnation, key);
+                        aside.add(self, &key, &error).await;
+                    }
+                    Ok(()) => {}
                 }
             }
-            Ok::<(), Error>(())
         };
         for keys in keys.chunks(KEYS_IN_FLIGHT) {
-            try_join_all(keys.iter().map(|versions| owe(versions))).await?;
+            join_all(keys.iter().map(|versions| owe(versions))).await;
         }
         Ok(match listing.next {
             Some(VersionsFrom::Version(key, name)) => {

@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use basalt_engine::record::{Fields, Kind, Record};
-use basalt_engine::request::{Reply, Request};
+use basalt_engine::request::{ListAfter, Reply, Request};
 use basalt_engine::seam::Runtime;
+use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -27,6 +28,8 @@ use crate::object::version::{
 use crate::replication::Targets;
 
 const PAGE: u32 = 256;
+/// The archives of a key with no more slots than this are all listed, without asking which are pending.
+const FEW_SLOTS: u32 = 32;
 /// Of one key, the oldest so many are told at once.
 const DEBTS_MAX: usize = 1000;
 
@@ -135,6 +138,8 @@ impl Sweep {
                 after = Some(end);
             }
         }
+        // All versions of a key are worked on together.
+        found.dedup_by(|next, one| (next.bucket, &next.subject) == (one.bucket, &one.subject));
         found
     }
 
@@ -146,16 +151,28 @@ impl Sweep {
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// The next keys that any drive that answers has pending, and whether there are more.
     async fn pending(&self, set: SetIndex, after: Option<Key>) -> (BTreeMap<Key, Slot>, bool) {
+        let (keys, has_more, _) = self.pending_of_drives(set, after).await;
+        (keys, has_more)
+    }
+
+    /// As [`Self::pending`], with the drives that have answered.
+    async fn pending_of_drives(
+        &self,
+        set: SetIndex,
+        after: Option<Key>,
+    ) -> (BTreeMap<Key, Slot>, bool, DriveSet) {
         let (mut keys, mut bound) = (BTreeMap::<Key, Slot>::new(), None::<Key>);
+        let mut heard = DriveSet::EMPTY;
         if !self.is_upgraded(set).await {
-            return (keys, false);
+            return (keys, false, heard);
         }
         let request = Request::Pending { after, limit: PAGE };
         let drives = (0..self.drive_count(set) as u8).map(DriveIndex);
         let requests = drives.map(|drive| (drive, request.clone())).collect();
         let mut replies = self.mailbox().send(set, requests);
-        while let Some((_, reply)) = replies.next().await {
+        while let Some((drive, reply)) = replies.next().await {
             let Reply::Scanned { entries, more } = reply else { continue };
+            heard.insert(drive);
             let last = entries.last().filter(|_| more).map(|entry| entry.key.clone());
             bound = bound.into_iter().chain(last).min();
             for entry in entries {
@@ -164,7 +181,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             }
         }
         keys.retain(|key, _| bound.as_ref().is_none_or(|bound| key <= bound));
-        (keys, bound.is_some())
+        (keys, bound.is_some(), heard)
     }
 
     /// About how many versions and removals of the bucket are owed; counting ends beyond `enough`.
@@ -245,6 +262,39 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 }
 
 impl<M: Mailbox, R: Runtime> Home<M, R> {
+    /// The archives of `key` among which all pending ones are, and the last of those if it is known.
+    async fn archives_with_debts(&self, key: &Key, head: Slot) -> (Range, Option<Key>) {
+        let (set, prefix) = (self.place.set, archives_of(key));
+        let from = |after| Range::from(set, prefix.clone(), after).with_markers().with_seals();
+        if head.sequence <= FEW_SLOTS {
+            return (from(None), None);
+        }
+        // An archive is certified on W drives from the start, so one of R voting drives tells of it.
+        let (mut first, mut last, mut after) = (None, None, Some(prefix.clone()));
+        while after.is_some() {
+            let (page, has_more, heard) = self.pending_of_drives(set, after).await;
+            if (heard & self.voting_drives(set)).len() < self.quorums(set).read {
+                return (from(None), None);
+            }
+            let is_own = |archive: &Key| archive.as_bytes().starts_with(prefix.as_bytes());
+            after = page.keys().last().filter(|last| has_more && is_own(last)).cloned();
+            first = first.or(page.keys().next().cloned().filter(is_own));
+            last = page.into_keys().rfind(is_own).or(last);
+        }
+        let (Some(first), Some(last)) = (&first, &last) else {
+            return (from(None).ended(), None);
+        };
+        let range = match (archived_in(first), archived_in(last)) {
+            (Some((_, Which::Of(newest))), Some((_, Which::Of(oldest)))) => {
+                let before = Which::Of(newest.next()).archive(key, newest.generation);
+                let count = newest.sequence.abs_diff(oldest.sequence).saturating_add(2);
+                from(Some(ListAfter::Key(before))).in_pages_of(count)
+            }
+            _ => from(None),
+        };
+        (range, Some(last.clone()))
+    }
+
     async fn debts_at_home(&self, key: &Key) -> Result<Vec<Debt>> {
         let set = self.place.set;
         let read = self.read_key(set, key).await?;
@@ -255,8 +305,10 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             of_head.map(|debt| (archive_slot(slot), debt)).into_iter().collect();
         if slot.sequence > 1 {
             self.take_over_all(set, &archives_of(key)).await?;
-            let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
-            while let Some((archive, at, record)) = archives.next_slot(self).await? {
+            let (mut archives, last) = self.archives_with_debts(key, slot).await;
+            while let Some((archive, at, record)) = archives.next_slot(self).await?
+                && last.as_ref().is_none_or(|last| archive <= *last)
+            {
                 let Some((_, which)) = archived_in(&archive) else { continue };
                 let Some(debt) = Debt::of(which, &record) else { continue };
                 if head.as_ref().is_some_and(|head| head.which == which) {

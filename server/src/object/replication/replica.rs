@@ -215,6 +215,27 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         };
         let removed = read.head().and_then(|(_, record)| Removal::of(record));
         let (mut latest, mut latest_ms) = (None, current.record.modified_ms());
+        let head = read.head().expect("a version is current");
+        if let Some(cached) = self.cached_archives(set, key, head).await? {
+            let alive = async |which: Which| match removed.is_some_and(|one| one.which == which) {
+                true => Ok(None),
+                false => self.archived_version(set, key, current.generation, which, false).await,
+            };
+            if let Some(null) = alive(Which::Null).await?
+                && null.record.modified_ms() > latest_ms
+            {
+                (latest, latest_ms) = (Some(Which::Null), null.record.modified_ms());
+            }
+            let mut bound = None;
+            loop {
+                bound = cached.borrow().latest_before(bound).filter(|(ms, _)| *ms > latest_ms);
+                let Some((ms, slot)) = bound else { return Ok(latest) };
+                if alive(Which::Of(slot)).await?.is_some() {
+                    return Ok(Some(Which::Of(slot)));
+                }
+                cached.borrow_mut().note_removed((ms, slot));
+            }
+        }
         self.take_over_all(set, &archives_of(key)).await?;
         let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
         while let Some((archive, _, record)) = archives.next_slot(self).await? {

@@ -3,7 +3,7 @@
 //! Invariant: parcels go only when a read of their version's key has shown that it has neither their stub nor the record that
 //! they were made from. A transition follows that record and no other, so no version will ever need them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{Key, Keyspace};
@@ -12,14 +12,16 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
-use super::Trip;
 use super::receipt::{self, Receipt};
 use super::stub::Stub;
+use super::{Outages, Trip};
 use crate::object::error::{Error, Result};
 use crate::object::home::Home;
+use crate::object::set_aside::SetAside;
 use crate::object::store::{Known, Store};
 use crate::object::value::Values;
 
+const JOB: &str = "tier sweep";
 const PAGE: usize = 32;
 const REMOVALS_IN_FLIGHT: usize = 4;
 /// The value with what the last whole sweep has counted.
@@ -38,8 +40,7 @@ pub struct Sweep<M: Mailbox, R: Runtime> {
     store: Store<M, R>,
     receipts: Values,
     usage: BTreeMap<String, TierUsage>,
-    /// Tiers that have failed are left to the next sweep.
-    failed: BTreeSet<String>,
+    outages: Outages,
 }
 
 enum Need {
@@ -56,14 +57,19 @@ enum Need {
 impl<M: Mailbox, R: Runtime> Sweep<M, R> {
     /// `None` where there is nothing to sweep or to count anew.
     pub async fn begin(store: &Store<M, R>) -> Result<Option<Self>> {
-        let has_receipts = store.each_value(receipt::FOLDER).next(store).await?.is_some();
+        let has_receipts = Self::of_all(store).receipts.next(store).await?.is_some();
         let is_due = has_receipts || !store.tier_usage().await?.is_empty();
-        Ok(is_due.then(|| Self::of(store, receipt::FOLDER)))
+        Ok(is_due.then(|| Self::of_all(store)))
+    }
+
+    fn of_all(store: &Store<M, R>) -> Self {
+        let sweep = Self::of(store, receipt::FOLDER);
+        Self { receipts: sweep.receipts.setting_aside(&SetAside::new(JOB)), ..sweep }
     }
 
     fn of(store: &Store<M, R>, folder: &str) -> Self {
-        let (usage, failed) = Default::default();
-        Self { store: store.clone(), receipts: store.each_value(folder), usage, failed }
+        let (usage, outages) = Default::default();
+        Self { store: store.clone(), receipts: store.each_value(folder), usage, outages }
     }
 
     /// Answers whether that was the last page. After a failure the sweep is not to be used any more.
@@ -75,7 +81,7 @@ impl<M: Mailbox, R: Runtime> Sweep<M, R> {
             page.extend(Receipt::decode(bytes));
         }
         let outcomes = join_all(page.iter().map(|receipt| self.see_to(receipt))).await;
-        for (Receipt { stub, bucket, .. }, outcome) in page.iter().zip(outcomes) {
+        for (Receipt { stub, bucket, key, .. }, outcome) in page.iter().zip(outcomes) {
             match outcome {
                 Ok(Need::Held { bytes, is_head }) => {
                     let usage = self.usage.entry(stub.tier.clone()).or_default();
@@ -83,9 +89,13 @@ impl<M: Mailbox, R: Runtime> Sweep<M, R> {
                     usage.versions += 1;
                     usage.objects += u64::from(is_head);
                 }
-                Ok(Need::Open | Need::None) => {}
+                Ok(Need::Open) => {}
+                Ok(Need::None) => self.outages.note_success(&stub.tier),
+                Err(error) if self.outages.is_of_one_item(&self.store, &error).await => {
+                    self.store.set_aside(JOB, (bucket, key), &error);
+                }
                 Err(Error::Tier { tier, reason }) => {
-                    if self.failed.insert(tier.clone()) {
+                    if self.outages.note_down(&tier) {
                         tracing::warn!(
                             tier,
                             reason,
@@ -93,7 +103,7 @@ impl<M: Mailbox, R: Runtime> Sweep<M, R> {
                         );
                     }
                 }
-                Err(error) => tracing::debug!(bucket, %error, "parcels are left to the next sweep"),
+                Err(error) => self.store.set_aside(JOB, (bucket, key), &error),
             }
         }
         if page.len() == PAGE {
@@ -115,7 +125,7 @@ impl<M: Mailbox, R: Runtime> Sweep<M, R> {
             store.end_transition(receipt).await?;
             need = store.need_of(receipt).await?;
         }
-        if matches!(need, Need::None) && !self.failed.contains(&stub.tier) {
+        if matches!(need, Need::None) && !self.outages.is_down(&stub.tier) {
             // It stays where an attempt writes it anew from now on: that may have sent more.
             let before = store.value_to_change(&receipt::name_of(&stub.tier, stub.id)).await?;
             let names =

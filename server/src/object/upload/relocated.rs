@@ -92,8 +92,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         object: Key,
         payloads: Holders,
     ) -> (usize, bool) {
-        let listed =
-            self.payloads_listed(set, &object, &|payload| payloads.contains_key(payload)).await;
+        let listed = self.payloads_listed(set, &object, &payloads.keys().copied().collect()).await;
         match listed {
             Ok(Some(listed)) => {
                 let vain = payloads.into_iter().filter(|(payload, _)| !listed.contains(payload));
@@ -101,7 +100,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             }
             Ok(None) => (0, true),
             Err(error) => {
-                tracing::debug!(set = set.0, ?object, %error, "parts not looked through yet");
+                self.set_key_aside("release of parts", &object, &error).await;
                 (0, false)
             }
         }
@@ -158,11 +157,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     /// The `wanted` payloads that the key's versions list; `None` where that cannot be said: one that is lost
     /// keeps what it had, and where nothing was ever purged the key of a deleted object is not absent.
-    pub(in crate::object) async fn payloads_listed(
+    async fn payloads_listed(
         &self,
         set: SetIndex,
         object: &Key,
-        wanted: &dyn Fn(&PayloadId) -> bool,
+        wanted: &BTreeSet<PayloadId>,
     ) -> Result<Option<BTreeSet<PayloadId>>> {
         let head = self.decide_head(set, object).await?;
         let listed = match &head {
@@ -171,10 +170,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             Some((_, record)) if record.kind() == Kind::Lost => return Ok(None),
             Some((_, record)) => self.payloads_of(object, record).await?,
         };
-        let mut listed: BTreeSet<PayloadId> =
-            listed.into_iter().map(|layout| layout.payload).filter(wanted).collect();
+        let mut listed: BTreeSet<PayloadId> = listed
+            .into_iter()
+            .map(|layout| layout.payload)
+            .filter(|id| wanted.contains(id))
+            .collect();
         if may_have_archives(head.as_ref()) {
-            let (archived, is_all) = self.payloads_archived(set, object, wanted).await?;
+            let (archived, is_all) = self.payloads_archived_among(set, object, wanted).await?;
             if !is_all {
                 return Ok(None);
             }

@@ -19,16 +19,26 @@ use crate::object::api::{
 use crate::object::error::Result;
 use crate::object::list::Range;
 use crate::object::metadata::decode_checksums;
+use crate::object::set_aside::SetAside;
 use crate::object::store::Store;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Uploads in the order of their keys, those to one key in the order in which they began.
     pub async fn list_uploads(&self, list: ListUploads) -> Result<UploadListing> {
+        self.list_uploads_for(list, None).await
+    }
+
+    /// With `aside`, for a background job: uploads that cannot be read are left out, and noted there.
+    pub(in crate::object) async fn list_uploads_for(
+        &self,
+        list: ListUploads,
+        aside: Option<&SetAside>,
+    ) -> Result<UploadListing> {
         let bucket = self.bucket(&list.bucket).await?;
         let after = list.after.as_ref().map(|from| position(bucket.incarnation, from));
         let mut sets: Vec<Uploads> = self
             .sets()
-            .map(|set| Uploads::new(set, bucket.incarnation, &list.prefix, after.clone()))
+            .map(|set| Uploads::new(set, bucket.incarnation, &list.prefix, after.clone(), aside))
             .collect();
         let (mut listing, mut told) = (UploadListing::default(), None);
         loop {
@@ -103,9 +113,10 @@ impl Uploads {
         incarnation: Incarnation,
         prefix: &[u8],
         after: Option<ListAfter>,
+        aside: Option<&SetAside>,
     ) -> Self {
         let prefix = Key::new(Keyspace::Uploads, incarnation, prefix);
-        Self { range: Range::from(set, prefix, after), next: None }
+        Self { range: Range::from(set, prefix, after).setting_aside(aside), next: None }
     }
 
     async fn fill<M: Mailbox, R: Runtime>(&mut self, store: &Store<M, R>) -> Result<()> {

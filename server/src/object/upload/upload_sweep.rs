@@ -18,6 +18,7 @@ use super::{State, UploadPlace, is_of_store, names_in};
 use crate::object::error::{Error, Result};
 use crate::object::key::head::KeyRead;
 use crate::object::list::Range;
+use crate::object::set_aside::SetAside;
 use crate::object::store::{Place, Store};
 
 /// What one sweep of a set did, in uploads.
@@ -48,12 +49,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             .into_iter()
             .map(|bucket| (bucket.incarnation, bucket.name))
             .collect();
-        let mut swept = Swept::default();
+        let (mut swept, aside) = (Swept::default(), &SetAside::new("upload sweep"));
         for incarnation in found {
             let bucket = buckets.get(&incarnation).map(String::as_str);
             // Of a bucket that is gone nothing has to rest.
             let age = if bucket.is_some() { age } else { Duration::ZERO };
-            let sweep = Sweep { store: self, set, bucket, incarnation, age };
+            let sweep = Sweep { store: self, set, bucket, incarnation, age, aside };
             sweep.registers(&mut swept).await?;
             sweep.parts_without_register(&mut swept).await?;
         }
@@ -68,35 +69,39 @@ struct Sweep<'a, M: Mailbox, R: Runtime> {
     bucket: Option<&'a str>,
     incarnation: Incarnation,
     age: Duration,
+    aside: &'a SetAside,
 }
 
 impl<M: Mailbox, R: Runtime> Sweep<'_, M, R> {
     async fn registers(&self, swept: &mut Swept) -> Result<()> {
         let prefix = Key::new(Keyspace::Uploads, self.incarnation, b"");
-        let mut range = Range::all(self.set, prefix);
+        let mut range = Range::all(self.set, prefix).setting_aside(Some(self.aside));
         while let Some((key, record)) = range.next(self.store).await? {
             let is_at_work = |(_, id)| is_of_store(id) && self.bucket.is_some();
             if !self.has_rested(&record) || names_in(key.name()).is_some_and(is_at_work) {
                 continue;
             }
             let Some(names) = self.place_of(&key) else { continue };
-            if self.bucket.is_some() && self.has_young_parts(&names).await? {
-                continue;
-            }
-            match self.end(&names).await {
+            let ended = match self.has_young_parts(&names).await {
+                Ok(true) => continue,
+                Ok(false) => self.end(&names).await,
+                Err(error) => Err(error),
+            };
+            match ended {
                 Ok(ended) => ended.count(swept),
                 // Somebody else is at it.
                 Err(Error::Conflict | Error::NoSuchUpload) => {}
-                Err(error) => {
-                    tracing::debug!(set = self.set.0, ?key, %error, "upload not swept yet");
-                }
+                Err(error) => self.aside.add(self.store, &key, &error).await,
             }
         }
         Ok(())
     }
 
-    /// Whether parts have come of late: an upload may take for days.
+    /// Whether parts have come of late: an upload may take for days, unless its bucket is gone.
     async fn has_young_parts(&self, names: &UploadPlace) -> Result<bool> {
+        if self.bucket.is_none() {
+            return Ok(false);
+        }
         let mut parts = Range::all(self.set, names.parts.clone());
         while let Some((_, part)) = parts.next(self.store).await? {
             if !self.has_rested(&part) {
@@ -175,16 +180,23 @@ impl<M: Mailbox, R: Runtime> Sweep<'_, M, R> {
         let prefix = Key::new(Keyspace::Parts, self.incarnation, b"");
         let mut after = None;
         loop {
-            let mut range = Range::from(self.set, prefix.clone(), after);
+            let mut range =
+                Range::from(self.set, prefix.clone(), after).setting_aside(Some(self.aside));
             let Some((key, _)) = range.next(self.store).await? else { return Ok(()) };
             let Some(names) = self.place_of(&key) else {
                 after = Some(ListAfter::Key(key));
                 continue;
             };
             after = Some(ListAfter::Prefix(names.parts.clone()));
-            if self.store.read_key(self.set, &names.upload).await?.live().is_none() {
-                self.store.remove_parts(&names, &[]).await?;
-                swept.orphaned += 1;
+            let removing = async {
+                if self.store.read_key(self.set, &names.upload).await?.live().is_none() {
+                    self.store.remove_parts(&names, &[]).await?;
+                    swept.orphaned += 1;
+                }
+                Ok::<(), Error>(())
+            };
+            if let Err(error) = removing.await {
+                self.aside.add(self.store, &key, &error).await;
             }
         }
     }

@@ -8,9 +8,10 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use basalt_engine::record::{Kind, Lineage, Record};
+use basalt_engine::record::{Kind, Lineage, PayloadForm, Record};
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -160,7 +161,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         let which = match name {
             VersionName::Null => Some(Which::Null),
-            _ if has_given_ids(head) => Box::pin(self.archive_named(set, key, name)).await?,
+            _ if has_given_ids(head) => {
+                Box::pin(self.archive_named(set, key, &(*slot, head.clone()), name)).await?
+            }
             VersionName::Id { slot: of, .. } => Some(Which::Of(of)),
             VersionName::Foreign(_) => None,
         };
@@ -183,11 +186,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     /// Which archive of a key with given ids has the version of that name. An id that was made here tells it; for
-    /// any other the archives are gone through.
+    /// any other is looked for among all that are older than `head`.
     pub(super) async fn archive_named(
         &self,
         set: SetIndex,
         key: &Key,
+        head: &Head,
         name: VersionName,
     ) -> Result<Option<Which>> {
         if let VersionName::Id { slot, version } = name
@@ -196,6 +200,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             && there.record.version() == version
         {
             return Ok(Some(there.which));
+        }
+        if let Some(cached) = self.cached_archives(set, key, head).await? {
+            let slots = cached.borrow().named(name);
+            for which in slots.into_iter().map(Which::Of) {
+                let there =
+                    self.archived_version(set, key, head.0.generation, which, false).await?;
+                if there.is_some_and(|there| there.name() == name) {
+                    return Ok(Some(which));
+                }
+            }
+            return Ok(None);
         }
         self.take_over_all(set, &archives_of(key)).await?;
         let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
@@ -276,14 +291,47 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         key: &Key,
         wanted: &dyn Fn(&PayloadId) -> bool,
     ) -> Result<(BTreeSet<PayloadId>, bool)> {
+        self.walk_payloads(set, key, wanted, &|_| true).await
+    }
+
+    /// As [`Self::payloads_archived`]. A manifest that is known to list none of the `wanted` is not read again.
+    pub(in crate::object) async fn payloads_archived_among(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        wanted: &BTreeSet<PayloadId>,
+    ) -> Result<(BTreeSet<PayloadId>, bool)> {
+        let has_wanted = |ids| wanted.range::<PayloadId, _>(ids).next().is_some();
+        self.walk_payloads(set, key, &|payload| wanted.contains(payload), &has_wanted).await
+    }
+
+    async fn walk_payloads(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        wanted: &dyn Fn(&PayloadId) -> bool,
+        has_wanted: &dyn Fn(RangeInclusive<PayloadId>) -> bool,
+    ) -> Result<(BTreeSet<PayloadId>, bool)> {
         self.take_over_all(set, &archives_of(key)).await?;
         let (mut listed, mut is_all) = (BTreeSet::new(), true);
         // Seals have the payloads of what they seal.
         let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
         while let Some((archive, record)) = archives.next_here(self).await? {
             is_all &= record.kind() != Kind::Lost;
+            let manifest = record.payloads().next().map(|layout| layout.payload);
+            let manifest = manifest.filter(|_| record.form() == PayloadForm::Manifest);
+            let known = manifest.and_then(|id| self.version_cache().ids_listed_by(id));
+            if known.is_some_and(|ids| !has_wanted(ids)) {
+                continue;
+            }
             let payloads = self.payloads_of(&archive, &record).await?;
-            listed.extend(payloads.into_iter().map(|layout| layout.payload).filter(wanted));
+            let ids = || payloads.iter().map(|layout| layout.payload);
+            if let (Some(manifest), Some(least), Some(greatest)) =
+                (manifest, ids().min(), ids().max())
+            {
+                self.version_cache().note_manifest(manifest, least..=greatest);
+            }
+            listed.extend(ids().filter(wanted));
         }
         Ok((listed, is_all))
     }

@@ -28,15 +28,25 @@ use crate::object::api::{ListVersions, ListedVersion, VersionListing, VersionsFr
 use crate::object::error::Result;
 use crate::object::key::head::KeyRead;
 use crate::object::list::{Found, Range, listed_object};
+use crate::object::set_aside::{SetAside, or_aside};
 use crate::object::store::Store;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub async fn list_versions(&self, list: ListVersions) -> Result<VersionListing> {
+        self.list_versions_for(list, None).await
+    }
+
+    /// With `aside`, for a background job: keys and versions that cannot be read are left out, and noted there.
+    pub(in crate::object) async fn list_versions_for(
+        &self,
+        list: ListVersions,
+        aside: Option<&SetAside>,
+    ) -> Result<VersionListing> {
         let incarnation = self.bucket(&list.bucket).await?.incarnation;
         let store = &self.for_records();
         let mut walks = Vec::new();
         for set in self.sets() {
-            walks.push(Walk::begin(store, set, incarnation, &list).await?);
+            walks.push(Walk::begin(store, set, incarnation, &list, aside).await?);
         }
         let mut listing = VersionListing::default();
         loop {
@@ -63,7 +73,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 continue;
             }
             if let Entry::Sealed(key) = entry {
-                walks.push(Walk::of_key(store, walks[least].set, key, list.limit).await?);
+                let walk =
+                    Walk::of_key(store, walks[least].set, key.clone(), list.limit, aside).await;
+                walks.extend(or_aside((store, aside), &key, walk).await?);
                 continue;
             }
             // Several sets may have keys under one prefix.
@@ -90,7 +102,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             walk.fill(store).await?;
             let Some(entry) = walk.ready.pop_front() else { return Ok(false) };
             let Entry::Sealed(key) = entry else { return Ok(true) };
-            let mut elsewhere = Walk::of_key(store, set, key, 1000).await?;
+            let mut elsewhere = Walk::of_key(store, set, key, 1000, None).await?;
             elsewhere.fill(store).await?;
             if !elsewhere.ready.is_empty() {
                 return Ok(true);
@@ -171,6 +183,7 @@ struct Walk {
     passed: Option<ListAfter>,
     open: Option<OpenKey>,
     ready: VecDeque<Entry>,
+    aside: Option<SetAside>,
 }
 
 /// Archives in order, the next one in view.
@@ -209,6 +222,7 @@ impl Walk {
             }),
             open: None,
             ready: VecDeque::new(),
+            aside: None,
         }
     }
 
@@ -217,6 +231,7 @@ impl Walk {
         set: SetIndex,
         incarnation: Incarnation,
         list: &ListVersions,
+        aside: Option<&SetAside>,
     ) -> Result<Self> {
         let key = |name: &[u8]| Key::new(Keyspace::Objects, incarnation, name);
         let after = list.after.as_ref().map(|from| match from {
@@ -225,12 +240,16 @@ impl Walk {
         });
         let mut walk = Self::over(set, key(&list.prefix), after, list.limit);
         walk.delimiter = list.delimiter.clone();
-        walk.heads = walk.heads.grouped_by(list.delimiter.clone());
+        walk.heads = walk.heads.grouped_by(list.delimiter.clone()).setting_aside(aside);
+        walk.aside = aside.cloned();
         if let Some(VersionsFrom::Version(name, version)) = &list.after
             && store.place(&list.bucket, name).set == set
             && name.starts_with(&list.prefix)
         {
-            walk.go_on_within(store, key(name), *version).await?;
+            let begun = walk.go_on_within(store, key(name), *version).await;
+            if or_aside((store, aside), &key(name), begun).await?.is_none() {
+                (walk.open, walk.ready) = (None, VecDeque::new());
+            }
         }
         Ok(walk)
     }
@@ -241,6 +260,7 @@ impl Walk {
         set: SetIndex,
         key: Key,
         page_keys: u32,
+        aside: Option<&SetAside>,
     ) -> Result<Self> {
         let (home, read) = store.read_on(set, &key).await?;
         let mut walk = Self::over(home, key.clone(), None, page_keys);
@@ -252,7 +272,7 @@ impl Walk {
             }
             store.take_over_all(home, &archives_of(&key)).await?;
             let range = Range::all(home, archives_of(&key)).with_markers().with_seals();
-            walk.archives = Some(Archives { range, next: None });
+            walk.archives = Some(Archives { range: range.setting_aside(aside), next: None });
         }
         Ok(walk)
     }
@@ -279,7 +299,9 @@ impl Walk {
         let null = null.and_then(|null| Some((null.archived?.slot(), null.record)));
         let named = match Version::of_head(&read).filter(|head| head.name() == version) {
             Some(head) => Some(head.which),
-            None if has_given_ids(&head.1) => store.archive_named(self.set, &key, version).await?,
+            None if has_given_ids(&head.1) => {
+                store.archive_named(self.set, &key, head, version).await?
+            }
             None => None,
         };
         let below = match version {
@@ -309,7 +331,7 @@ impl Walk {
         let after =
             below.map(|below| ListAfter::Key(Which::Of(below).archive(&key, below.generation)));
         let range = Range::from(self.set, archives_of(&key), after).with_markers().with_seals();
-        let range = range.in_pages_of(self.page_keys + 2);
+        let range = range.in_pages_of(self.page_keys + 2).setting_aside(self.aside.as_ref());
         self.archives = Some(Archives { range, next: None });
         Ok(())
     }
@@ -326,8 +348,9 @@ impl Walk {
                 Some(Found::Sealed(key)) => self.ready.push_back(Entry::Sealed(key)),
                 Some(Found::Live(key, slot, record)) => {
                     let head = (slot, record);
-                    self.open_key(store, key.clone(), &head, None).await?;
-                    if head.1.kind().is_version() {
+                    let opened = self.open_key(store, key.clone(), &head, None).await;
+                    let opened = or_aside((store, self.aside.as_ref()), &key, opened).await?;
+                    if opened.is_some() && head.1.kind().is_version() {
                         self.tell_head(&key, &head);
                     }
                 }
@@ -352,14 +375,15 @@ impl Walk {
             Found::Sealed(_) | Found::Group(_) => false,
         };
         for found in self.batch.iter().filter(|found| has_archives(found)) {
-            store.take_over_all(self.set, &archives_of(found.key())).await?;
+            let taken = store.take_over_all(self.set, &archives_of(found.key())).await;
+            or_aside((store, self.aside.as_ref()), found.key(), taken).await?;
         }
         let range = || {
             let range = Range::from(self.set, in_archives(&self.prefix), after);
             // Archives may have moved since their heads were listed.
             let range = range.with_markers().with_seals_of(&self.heads);
             let range = range.grouped_by(self.delimiter.clone());
-            range.in_pages_of(self.page_keys + 2)
+            range.in_pages_of(self.page_keys + 2).setting_aside(self.aside.as_ref())
         };
         let wanted = self.batch.iter().any(has_archives);
         self.archives = wanted.then(|| Archives { range: range(), next: None });

@@ -185,7 +185,12 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
                 tracing::warn!(bucket = bucket.name, %error, "existing versions are not replicated yet, and lifecycle rules wait for that; it is tried again");
             }
             Err(error) => {
-                tracing::debug!(bucket = bucket.name, ?owing, %error, "what is owed is left for later")
+                let name = match &owing.subject {
+                    Subject::Versions(key) => &key[..],
+                    Subject::Removal(chore) => chore.as_bytes(),
+                    Subject::CatchingUp => b"",
+                };
+                store.set_aside("replication", (&bucket.name, name), error);
             }
             Ok(_) => {}
         }

@@ -1,0 +1,170 @@
+//! Stories of one key that no drive can read, and of the background work that goes on around it.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::Error as DriveError;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
+use basalt_server::lifecycle::{Expiration, Rule, Rules};
+use basalt_server::object::{List, ListUploads, Listed, ListedUpload, NewUpload, Pass};
+use basalt_tests::world::mailbox::{SimHost, Tamper};
+use basalt_tests::world::node::Growth;
+use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
+use bytes::Bytes;
+
+const SECOND: Duration = Duration::from_secs(1);
+const SET: SetIndex = SetIndex(0);
+const KEYS: usize = 24;
+const FAILURE: DriveError = DriveError::Unavailable { reason: "the index page is corrupt" };
+
+fn name(number: usize) -> String {
+    format!("logs/{number:03}")
+}
+
+/// Fails reads of the keys of one keyspace that begin with a name and, with `fails_pages`, every page that has one.
+#[derive(Default)]
+struct Corrupt {
+    keys: RefCell<Option<(Keyspace, String)>>,
+    fails_pages: bool,
+}
+
+impl Corrupt {
+    fn hits(&self, key: &Key) -> bool {
+        let is_among = |(space, name): &(Keyspace, String)| {
+            key.space() == *space && key.name().starts_with(name.as_bytes())
+        };
+        self.keys.borrow().as_ref().is_some_and(is_among)
+    }
+}
+
+impl Tamper for Corrupt {
+    fn early(&self, request: &Request) -> Option<Reply> {
+        matches!(request, Request::Digest { key, .. } if self.hits(key))
+            .then_some(Reply::Failed(FAILURE))
+    }
+
+    fn reply(&self, _: &SimHost, _: DriveIndex, mut reply: Reply) -> Reply {
+        if let Reply::Listed(page) = &mut reply {
+            for entry in page.entries.iter_mut().filter(|entry| self.hits(&entry.key)) {
+                if self.fails_pages {
+                    return Reply::Failed(FAILURE);
+                }
+                // The listing has to read the key by itself.
+                entry.slots.iter_mut().for_each(|slot| slot.certified = false);
+            }
+        }
+        reply
+    }
+}
+
+fn in_both_ways(growth: Growth, story: impl AsyncFn(&Story, &Corrupt) + Copy + 'static) {
+    for fails_pages in [false, true] {
+        let corrupt = Rc::new(Corrupt { fails_pages, ..Corrupt::default() });
+        let setting = Setting { growth, tamper: Some(corrupt.clone()), ..Setting::default() };
+        tell(1, setting, async move |told: &Story| {
+            told.pass(10 * SECOND).await;
+            Box::pin(story(told, &corrupt)).await;
+        });
+    }
+}
+
+async fn objects(story: &Story) -> Vec<Bytes> {
+    let (bucket, prefix) = (BUCKET.to_owned(), Bytes::new());
+    let list = List { bucket, prefix, delimiter: None, after: None, limit: 1000 };
+    let entries = story.store().list(list).await.expect("they are listed").entries;
+    let key = |entry| match entry {
+        Listed::Object(object) => object.key,
+        Listed::CommonPrefix(prefix) => prefix,
+    };
+    entries.into_iter().map(key).collect()
+}
+
+async fn uploads(story: &Story) -> Vec<Bytes> {
+    let (bucket, prefix) = (BUCKET.to_owned(), Bytes::new());
+    let list = ListUploads { bucket, prefix, delimiter: None, after: None, limit: 1000 };
+    let entries = story.store().list_uploads(list).await.expect("they are listed").entries;
+    let key = |entry| match entry {
+        ListedUpload::Upload(upload) => upload.key,
+        ListedUpload::CommonPrefix(prefix) => prefix,
+    };
+    entries.into_iter().map(key).collect()
+}
+
+#[test]
+fn expiry_goes_on_and_returns_to_the_key() {
+    in_both_ways(Growth::default(), async |story: &Story, corrupt: &Corrupt| {
+        for number in 0..KEYS {
+            story.put(&name(number), 100).await.expect("it is written");
+        }
+        let (store, expiration) = (story.store(), Some(Expiration::DateMs(0)));
+        let rules = Rules(vec![Rule { is_enabled: true, expiration, ..Rule::default() }]);
+        store.set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
+        let pass = async || {
+            let mut pass = Pass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
+            while !pass.step(&async |_, _| ()).await.expect("a page is done").is_last {}
+        };
+        corrupt.keys.replace(Some((Keyspace::Objects, name(7))));
+        pass().await;
+        corrupt.keys.take();
+        assert_eq!(objects(story).await, [name(7)]);
+        assert!(store.expiry_counts().failures > 0);
+        pass().await;
+        assert_eq!(objects(story).await.len(), 0);
+    });
+}
+
+#[test]
+fn the_sweep_of_uploads_goes_on_and_returns_to_the_upload() {
+    for space in [Keyspace::Uploads, Keyspace::Parts] {
+        in_both_ways(Growth::default(), async move |story: &Story, corrupt: &Corrupt| {
+            let store = story.store();
+            for key in (0..KEYS).map(name).map(Bytes::from) {
+                let id = store.create_upload(BUCKET, &key, NewUpload::default()).await;
+                let (id, mut body) = (id.expect("it begins"), Whole::new("part".into()));
+                store.put_part(BUCKET, &key, &id, 1, 4, &mut body).await.expect("it is stored");
+            }
+            let sweeper = store.for_records();
+            corrupt.keys.replace(Some((space, name(7))));
+            sweeper.sweep_uploads(SET, Duration::ZERO).await.expect("the sweep ends");
+            corrupt.keys.take();
+            assert_eq!(uploads(story).await, [name(7)]);
+            sweeper.sweep_uploads(SET, Duration::ZERO).await.expect("the sweep ends");
+            assert_eq!(uploads(story).await.len(), 0);
+        });
+    }
+}
+
+#[test]
+fn a_rebalance_goes_on_and_returns_to_the_key() {
+    let growth = Growth { sets: 1, after: 3600 * SECOND };
+    in_both_ways(growth, async |story: &Story, corrupt: &Corrupt| {
+        for number in 0..KEYS {
+            story.put(&name(number), 100).await.expect("it is written");
+        }
+        story.pass(3 * SECOND).await;
+        story.restart().await;
+        story.pass(10 * SECOND).await;
+        let mover = story.store().for_records();
+        mover.begin_moves().await.expect("it begins");
+        let opening = mover.present_assignment().await.expect("it is read");
+        mover.open_move(&opening, &opening.moves()[0]).await.expect("it opens");
+        let open = mover.present_assignment().await.expect("it is read");
+        mover.move_logs(&open.moves()[0], |_| ()).await.expect("they move");
+        let has_moved = |name: &String| mover.place(BUCKET, name.as_bytes()).set != SET;
+        let moved: Vec<String> = (0..KEYS).map(name).filter(has_moved).collect();
+        let follow = async || {
+            let (mut ended, mut left) = (0, 0);
+            for _ in 0..3 {
+                let followed = mover.follow_logs(SET, |_| ()).await.expect("the walk ends");
+                (ended, left) = (ended + followed.ended, followed.seals - followed.ended);
+            }
+            (ended as usize, left)
+        };
+        corrupt.keys.replace(Some((Keyspace::Objects, moved[1].clone())));
+        assert_eq!(follow().await, (moved.len() - 1, 1));
+        corrupt.keys.take();
+        assert_eq!(follow().await, (1, 0));
+    });
+}
