@@ -396,7 +396,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return Ok(true);
         }
         Ok(may_have_archives(read.head())
-            && !self.payloads_archived(home, &object, &|_| false).await?.1)
+            && !self.payloads_archived_among(home, &object, &BTreeSet::new()).await?.1)
     }
 
     /// Frees a payload that was staged on `drives` by an operation that nobody works on any more, unless
@@ -487,7 +487,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         // A version that is lost needs nothing any more, whether as head or in its archive.
         let (listed, _) =
-            self.payloads_archived(set, object, &|payload| *payload == orphan.payload).await?;
+            self.payloads_archived_among(set, object, &[orphan.payload].into()).await?;
         Ok(listed.contains(&orphan.payload))
     }
 
