@@ -16,6 +16,8 @@ use basalt_tests::world::fleet;
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
 use bytes::Bytes;
+use futures_channel::oneshot;
+use futures_util::future::{join, join_all};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MIB: usize = 1 << 20;
@@ -150,6 +152,31 @@ fn a_put_survives_the_stop_of_a_node_that_has_as_many_drives_as_there_is_parity(
             }
         })
         .await;
+    });
+}
+
+/// With 6+2 the restart of one node leaves no shard to spare, and the next node is told to stop as soon as the first serves.
+#[test]
+fn a_node_that_stops_in_order_waits_for_the_shards_that_are_being_written() {
+    tell(6, Setting { drives: 8, ..four_nodes(true) }, async |story: &Story| {
+        let (is_back, next_may_stop) = oneshot::channel();
+        let is_back = Cell::new(Some(is_back));
+        let writing = put(story, 14, async |mib| match mib {
+            7 => {
+                restart(story, 1).await;
+                is_back.take().expect("it is sent once").send(()).expect("it is awaited");
+            }
+            8.. => story.pass(SECOND / 5).await,
+            _ => {}
+        });
+        let stopping = async {
+            next_may_stop.await.expect("the first node restarts");
+            let hosts = story.machine.wires.fleet.hosts(2).expect("it runs");
+            let drives = hosts.values().filter_map(|(_, host)| host.drive());
+            join_all(drives.map(|drive| drive.drain_staging())).await;
+            restart(story, 2).await;
+        };
+        join(writing, stopping).await;
     });
 }
 

@@ -11,6 +11,7 @@
 //! drive up, and what was still to come of it may be lost.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::payload::place_of_run;
 use super::verify::small_is_sound;
@@ -30,6 +31,12 @@ use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, Key, OperationId, Payloa
 
 /// Longest shard: the longest part of an object on one data shard.
 const SHARD_BLOCKS_MAX: u64 = (5 << 30) / BLOCK_BYTES as u64 + 1;
+
+/// How long a node that stops waits for unsealed shards, after how long without a write one counts as abandoned, and how
+/// often they are looked at.
+const DRAIN_MAX: Duration = Duration::from_secs(10);
+const DRAIN_IDLE: Duration = Duration::from_secs(3);
+const DRAIN_LOOK: Duration = Duration::from_millis(20);
 
 /// A shard that is being staged.
 pub(super) struct Staging {
@@ -62,6 +69,25 @@ enum BeforeSeal {
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
+    /// Waits a bounded time until the shards that are being written now are sealed. A node does so before it stops: their
+    /// writers may have no shard to spare, because another node has just restarted.
+    pub async fn drain_staging(self: Rc<Self>) {
+        let (began, last) = (self.runtime.now(), self.state.borrow().stagings);
+        loop {
+            let now = self.runtime.now();
+            let is_awaited = |staging: &Staging| {
+                staging.number <= last
+                    && !staging.discarded
+                    && now.since(staging.touched) < DRAIN_IDLE
+            };
+            let is_drained = !self.state.borrow().staging.values().any(is_awaited);
+            if is_drained || now.since(began) >= DRAIN_MAX {
+                return;
+            }
+            self.runtime.sleep(DRAIN_LOOK).await;
+        }
+    }
+
     pub(super) async fn stage_open(
         self: &Rc<Self>,
         payload: PayloadId,
