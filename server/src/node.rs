@@ -407,9 +407,10 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     }
     stopped.await;
     last.freeze(false);
-    if let Some(door) = &door {
-        door.drain().await;
-    }
+    // Other nodes go on writing to these drives meanwhile.
+    let drives = hosts.values().filter_map(|host| host.drive());
+    let shards = join_all(drives.map(|drive| drive.drain_staging()));
+    futures_util::join!(shards, join_all(door.iter().map(Door::drain)));
     last.settle_webhooks().await;
     stopping.await_others().await;
     join_all(hosts.values().map(|host| host.close())).await;
