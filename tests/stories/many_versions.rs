@@ -1,17 +1,18 @@
 //! Stories of one key with many versions. Each is told at two sizes, and counts what the drives are asked to do.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::record::GivenId;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_server::lifecycle::{Noncurrent, Rule, Rules};
 use basalt_server::object::{
     Condition, Deletion, Exempt, ListVersions, ListedVersion, Original, Pass, Versioning,
 };
+use basalt_server::replication::{self, TargetId, Targets};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
@@ -23,19 +24,21 @@ const SET: SetIndex = SetIndex(0);
 /// Requests to drives, and the rows that their listings answer with.
 #[derive(Default)]
 struct Work {
-    requests: Cell<u64>,
-    rows: Cell<u64>,
+    all: Cell<u64>,
+    /// Only the reads of small payloads, such as manifests.
+    reads: Cell<u64>,
 }
 
 impl Tamper for Work {
     fn request(&self, _: &SimHost, _: DriveIndex, request: Request) -> Request {
-        self.requests.update(|requests| requests + 1);
+        self.all.update(|all| all + 1);
+        self.reads.update(|reads| reads + u64::from(matches!(request, Request::ReadSmall { .. })));
         request
     }
 
     fn reply(&self, _: &SimHost, _: DriveIndex, reply: Reply) -> Reply {
         if let Reply::Listed(page) = &reply {
-            self.rows.update(|rows| rows + page.entries.len() as u64);
+            self.all.update(|all| all + page.entries.len() as u64);
         }
         reply
     }
@@ -46,7 +49,7 @@ fn assert_linear<T: 'static>(
     prepare: impl AsyncFn(&Story, u32) -> T + Copy + 'static,
     work: impl AsyncFn(&Story, u32, T) + Copy + 'static,
 ) {
-    assert_linear_in(|work| work.requests.get() + work.rows.get(), sizes, prepare, work);
+    assert_linear_in(|work| work.all.get(), sizes, prepare, work);
 }
 
 /// Four times the versions may take five times the `work`; work that grows with their square takes sixteen times.
@@ -175,21 +178,47 @@ fn replicas_expire() {
     });
 }
 
+/// Everything is sent to one target.
+pub fn replication_rules() -> replication::Rules {
+    replication::Rules(vec![replication::Rule {
+        id: "all".to_owned(),
+        is_enabled: true,
+        priority: 1,
+        prefix: String::new(),
+        tags: Vec::new(),
+        arn: "arn:minio:replication::00000001:target".to_owned(),
+        target: TargetId::parse("1").expect("it is a number"),
+        class: None,
+        sends_markers: true,
+        sends_removals: true,
+        sends_existing: true,
+        sends_changes_of_replicas: true,
+        hands_on_before_ms: None,
+    }])
+}
+
 #[test]
-fn pending_replication_is_looked_for_after_each_write() {
+fn pending_replication_is_found_and_noted_between_writes() {
     let nothing = async |_: &Story, _: u32| ();
     assert_linear((100, 0), nothing, async |story: &Story, versions, ()| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
-        let bucket = store.bucket(BUCKET).await.expect("it is there");
-        for _ in 0..versions {
-            story.put("key", 0).await.expect("it is written");
-            assert_eq!(store.debts(&bucket, &key).await.map(|debts| debts.len()), Ok(0));
+        store.set_replication(BUCKET, Some(&replication_rules())).await.expect("rules are set");
+        let (bucket, none) = (store.bucket(BUCKET).await.expect("it is there"), Targets::new());
+        for _ in 0..versions / 4 {
+            for size in 1..=4 {
+                story.put("key", size).await.expect("it is written");
+            }
+            let debts = store.debts(&bucket, &key).await.expect("they are read");
+            assert_eq!(debts.iter().map(|debt| debt.size).collect::<Vec<_>>(), [1, 2, 3, 4]);
+            for debt in &debts {
+                let sent = store.note_debt((&bucket, &key), debt, (&debt.owed, &none), false);
+                sent.await.expect("it is noted");
+            }
         }
     });
 }
 
-/// Each version has more parts than a record lists, so it has a manifest. Each sweep lists the versions that are left, a
-/// thousand in a request, and reads no manifest a second time.
+/// Each version has more parts than a record lists, so it has a manifest. Each removal is followed by a look at its parts.
 #[test]
 fn parts_of_removed_versions_are_released() {
     let upload = async |story: &Story, versions: u32| {
@@ -197,18 +226,62 @@ fn parts_of_removed_versions_are_released() {
             story.upload("key", 20, 100).await;
         }
     };
-    let requests = |work: &Work| work.requests.get();
-    assert_linear_in(requests, (12, 0), upload, async |story: &Story, _, ()| {
-        let (store, mut shards) = (story.store(), 0);
-        for entry in listed(story, "key").await.into_iter().rev() {
-            let ListedVersion::Version { object, name, .. } = entry else { unreachable!() };
-            let (version, condition) = (Some(name), Condition::None);
-            let deletion = Deletion { key: object.key, version, condition, may_govern: false };
-            store.delete(BUCKET, &deletion).await.expect("it is removed");
-            let sweeper = store.for_records();
-            let released = sweeper.release_relocated(SET, DriveSet::all(4), None).await;
-            shards += released.expect("all drives answer").shards;
+    assert_linear_in(
+        |work| work.reads.get(),
+        (12, 0),
+        upload,
+        async |story: &Story, _, ()| {
+            let hosts = story.machine.wires.fleet.hosts(0).expect("it runs");
+            let payloads = || -> usize {
+                hosts.values().filter_map(|(_, host)| Some(host.drive()?.payload_count())).sum()
+            };
+            let before = payloads();
+            for entry in listed(story, "key").await.into_iter().skip(1).step_by(2) {
+                let ListedVersion::Version { object, name, .. } = entry else { unreachable!() };
+                let (version, condition) = (Some(name), Condition::None);
+                let deletion = Deletion { key: object.key, version, condition, may_govern: false };
+                story.store().delete(BUCKET, &deletion).await.expect("it is removed");
+            }
+            story.pass(100 * SECOND).await;
+            assert_eq!(payloads(), before / 2);
+        },
+    );
+}
+
+/// The cache of one core knows nothing of what the other one has written and removed.
+#[test]
+fn the_latest_replica_is_current_whichever_core_has_written_or_removed_others() {
+    tell(1, Setting { cores: 2, ..Setting::default() }, async |story: &Story| {
+        story.pass(10 * SECOND).await;
+        let (stores, key) = (story.shared.serving()[0].stores.clone(), Bytes::from_static(b"key"));
+        let enabled = stores[0].set_versioning(BUCKET, Versioning::Enabled, Exempt::default());
+        enabled.await.expect("versioning is enabled");
+        let current_ms = async || {
+            let is_latest = |entry| match entry {
+                ListedVersion::Version { object, is_latest: true, .. } => Some(object.modified_ms),
+                _ => None,
+            };
+            listed(story, "key").await.into_iter().find_map(is_latest)
+        };
+        let mut stored = BTreeMap::new();
+        for (step, modified_ms) in (0..60).map(|step| (step, 1000 + step as u64 * 37 % 61)) {
+            let id = format!("00000000-0000-4000-8000-{step:012}");
+            let original =
+                Original { id: GivenId::new(id.as_bytes()).expect("a UUID"), modified_ms };
+            let (store, other) = (&stores[step / 3 % 2], &stores[1 - step / 3 % 2]);
+            let put = store.put_marker_replica(BUCKET, &key, original).await.expect("it is stored");
+            let again =
+                other.put_marker_replica(BUCKET, &key, original).await.expect("it is found");
+            assert_eq!((put.was_absent, again.was_absent), (false, true), "step {step}");
+            stored.insert(modified_ms, put.version);
+            if step % 4 == 3 {
+                let (_, version) = stored.pop_last().expect("one was just stored");
+                let (key, condition) = (key.clone(), Condition::None);
+                let deletion = Deletion { key, version, condition, may_govern: false };
+                other.remove_replica(BUCKET, &deletion).await.expect("it is removed");
+            }
+            assert_eq!(current_ms().await, stored.keys().last().copied(), "step {step}");
         }
-        assert!(shards > 0);
+        assert_eq!(listed(story, "key").await.len(), stored.len());
     });
 }

@@ -1,18 +1,24 @@
 //! Stories of one key that no drive can read, and of the background work that goes on around it.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error as DriveError;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
-use basalt_server::lifecycle::{Expiration, Rule, Rules};
-use basalt_server::object::{List, ListUploads, Listed, ListedUpload, NewUpload, Pass};
+use basalt_server::lifecycle::{Expiration, Rule, Rules, Transition, When};
+use basalt_server::object::{
+    Exempt, List, ListUploads, Listed, ListedUpload, NewUpload, Pass, TierSweep, Trip, Versioning,
+};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
 use basalt_tests::world::story::{BUCKET, Setting, Story, Whole, tell};
 use bytes::Bytes;
+use futures_util::FutureExt;
+
+use super::many_versions::replication_rules;
 
 const SECOND: Duration = Duration::from_secs(1);
 const SET: SetIndex = SetIndex(0);
@@ -166,5 +172,102 @@ fn a_rebalance_goes_on_and_returns_to_the_key() {
         assert_eq!(follow().await, (moved.len() - 1, 1));
         corrupt.keys.take();
         assert_eq!(follow().await, (1, 0));
+    });
+}
+
+#[test]
+fn replication_of_existing_versions_goes_on_and_returns_to_the_key() {
+    in_both_ways(Growth::default(), async |story: &Story, corrupt: &Corrupt| {
+        let store = story.store();
+        let enabled = store.set_versioning(BUCKET, Versioning::Enabled, Exempt::default());
+        enabled.await.expect("versioning is enabled");
+        for number in 0..KEYS {
+            story.put(&name(number), 100).await.expect("it is written");
+        }
+        store.set_replication(BUCKET, Some(&replication_rules())).await.expect("rules are set");
+        let bucket = store.bucket(BUCKET).await.expect("it is there");
+        let walk = async || {
+            let store = store.for_records();
+            while store.catch_up_with_rules(&bucket).await.expect("a page is done") {}
+            corrupt.keys.take();
+            let mut unmarked = Vec::new();
+            for key in (0..KEYS).map(name).map(Bytes::from) {
+                if store.debts(&bucket, &key).await.expect("they are read").is_empty() {
+                    unmarked.push(key);
+                }
+            }
+            (unmarked, store.is_catching_up(&bucket).await.expect("it is read"))
+        };
+        corrupt.keys.replace(Some((Keyspace::Objects, name(7))));
+        assert_eq!(walk().await, (vec![name(7).into()], true));
+        story.pass(61 * SECOND).await;
+        assert_eq!(walk().await, (Vec::new(), false));
+    });
+}
+
+/// A tier that refuses one object: the first that it is asked about.
+#[derive(Default)]
+struct Refusing {
+    objects: BTreeMap<String, Bytes>,
+    refused: Option<String>,
+}
+
+impl Refusing {
+    fn answer(&mut self, trip: Trip) -> Result<Bytes, String> {
+        match trip {
+            Trip::Check => {}
+            Trip::Send { name, .. } | Trip::Remove { name }
+                if *self.refused.get_or_insert(name.clone()) == name =>
+            {
+                return Err("access denied".to_owned());
+            }
+            Trip::Send { name, bytes, .. } => drop(self.objects.insert(name, bytes)),
+            Trip::Remove { name } => drop(self.objects.remove(&name)),
+            Trip::Fetch { name, span } => {
+                return Ok(self.objects[&name].slice(span.start as usize..span.end as usize));
+            }
+        }
+        Ok(Bytes::new())
+    }
+}
+
+#[test]
+fn transitions_and_the_tier_sweep_go_on_after_an_object_that_the_tier_refuses() {
+    // More than a page of the sweep.
+    const OBJECTS: usize = 40;
+    tell(1, Setting::default(), async |story: &Story| {
+        story.pass(10 * SECOND).await;
+        let (store, tier) =
+            (story.store().for_records(), Rc::new(RefCell::new(Refusing::default())));
+        let remote = Rc::clone(&tier);
+        store.carry_with(Rc::new(move |_, trip| {
+            std::future::ready(remote.borrow_mut().answer(trip)).boxed_local()
+        }));
+        for number in 0..OBJECTS {
+            story.put(&name(number), 100).await.expect("it is written");
+        }
+        let pass = async |rule: Rule| {
+            let rules = Rules(vec![Rule { is_enabled: true, ..rule }]);
+            store.set_rules(BUCKET, Some(&rules)).await.expect("rules are set");
+            let mut pass = Pass::begin(&store, BUCKET).await.expect("it begins").expect("by rules");
+            while !pass.step(&async |_, _| ()).await.expect("a page is done").is_last {}
+            tier.borrow().objects.len()
+        };
+        let sweep = async || {
+            let mut sweep = TierSweep::begin(&store).await.expect("it begins").expect("with work");
+            while !sweep.step().await.expect("a page is done") {}
+            tier.borrow().objects.len()
+        };
+        let transition = Some(Transition { when: When::Days(0), tier: "COLD".to_owned() });
+        let to_tier = Rule { transition, ..Rule::default() };
+        assert_eq!(pass(to_tier.clone()).await, OBJECTS - 1);
+        tier.borrow_mut().refused = Some(String::new());
+        assert_eq!(pass(to_tier).await, OBJECTS);
+
+        pass(Rule { expiration: Some(Expiration::DateMs(0)), ..Rule::default() }).await;
+        tier.borrow_mut().refused = None;
+        assert_eq!(sweep().await, 1);
+        tier.borrow_mut().refused = Some(String::new());
+        assert_eq!(sweep().await, 0);
     });
 }

@@ -53,7 +53,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     /// Ends the upload by which that version of `object` was brought to the set `home`: its payloads belong to
     /// the object, if that lists them.
-    pub(in crate::object) async fn end_rewriting(
+    pub(super) async fn end_rewriting(
         &self,
         home: SetIndex,
         object: &Key,
