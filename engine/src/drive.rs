@@ -30,6 +30,7 @@ mod runs;
 mod salvage;
 mod scan;
 mod scrub;
+mod set_aside;
 mod staging;
 mod verify;
 

@@ -4,7 +4,8 @@
 //!
 //! Payload is copied with its checksums verified, flushed, and then journaled at its new place; the
 //! old one is given up when that is durable. What changed hands meanwhile stays as it is. Payload
-//! that cannot be read or is wrong stays where it is: scrub finds it, repair replaces it.
+//! that is corrupt or unreadable stays where it is and is reported for healing ([`Drive::take_unsound`]). The rest of
+//! its segment is moved, and the segment is [set aside](super::set_aside) while compaction goes on with others.
 
 use std::rc::Rc;
 
@@ -13,17 +14,19 @@ use futures_util::future::join_all;
 use super::payload::{block_of, place_of_run};
 use super::verify::{small_is_sound, verified_run};
 use super::{Drive, RETRY, State};
+use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, checksum_block};
-use crate::error::Result;
+use crate::error::{Class, Error, Result};
 use crate::format::{Extent, Stored};
 use crate::index::memory::Needs;
 use crate::index::rows::{payload_of, segment_name};
 use crate::journal::Mutation;
+use crate::request::SmallShard;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::tree::Table;
 use crate::tree::scan::Scan;
 use crate::turns;
-use crate::units::{BLOCK_BYTES, BlockCount, PayloadId};
+use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex, PayloadId};
 
 /// Segments that one round empties, at most.
 const SEGMENTS_AT_ONCE: usize = 4;
@@ -82,14 +85,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             while result.is_ok() && drive.is_short() && drive.check_sound().is_ok() {
                 let before = drive.state.borrow().segments.empty_count();
                 result = drive.compact_round().await;
-                if drive.state.borrow().segments.empty_count() <= before {
+                if result == Ok(0) && drive.state.borrow().segments.empty_count() <= before {
                     break;
                 }
             }
             if let Err(error) = &result {
                 tracing::warn!(%error, "a compaction failed");
             }
-            result
+            result.map(drop)
         });
     }
 
@@ -100,16 +103,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         segments.empty_count() * WANTED_EMPTY < total && segments.has_sparse(state.dead_enough())
     }
 
-    /// Empties the segments in which least is alive.
-    async fn compact_round(self: &Rc<Self>) -> Result<()> {
+    /// Empties the segments in which least is alive. Returns how many of them it had to set aside.
+    async fn compact_round(self: &Rc<Self>) -> Result<usize> {
         let draining = {
             let dead = self.state.borrow().dead_enough();
-            let State { segments, former, .. } = &mut *self.state.borrow_mut();
-            segments.drain_sparse(
-                dead,
-                SEGMENTS_AT_ONCE,
-                former.iter().flat_map(|former| former.manifest.pages()),
-            )
+            let State { segments, former, scrub, .. } = &mut *self.state.borrow_mut();
+            let former = former.iter().flat_map(|former| former.manifest.pages());
+            let skipped = former.chain(scrub.set_aside.skipped(self.runtime.now()));
+            segments.drain_sparse(dead, SEGMENTS_AT_ONCE, skipped)
         };
         let result = self.drain(&draining).await;
         self.state.borrow_mut().segments.end_drain(&draining);
@@ -117,35 +118,65 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         result
     }
 
-    /// Moves what stands in `draining`, durably.
-    async fn drain(self: &Rc<Self>, draining: &[Extent]) -> Result<()> {
+    /// Moves what stands in `draining`, durably. Returns how many segments keep something that cannot be read.
+    async fn drain(self: &Rc<Self>, draining: &[Extent]) -> Result<usize> {
+        let mut set_aside = 0;
         for segment in draining {
-            self.move_payloads(*segment).await?;
+            let payloads = self.move_payloads(*segment).await?;
             // It is the room for what the next one has.
             self.durable(self.journal.last()).await?;
+            match self.move_pieces(*segment).await? && payloads {
+                true => self.state.borrow_mut().scrub.set_aside.remove(*segment),
+                false => {
+                    self.set_aside(*segment);
+                    set_aside += 1;
+                }
+            }
         }
         let is_drained = |extent: Extent| draining.iter().any(|it| it.contains(extent.start));
-        let mut pieces = self.state.borrow().pieces();
-        pieces.retain(|piece| is_drained(piece.extent()));
-        for piece in &pieces {
-            self.move_piece(piece).await?;
-        }
         let is_named = {
             let state = self.state.borrow();
             state.index.tree.retired().iter().chain(&state.manifest).copied().any(is_drained)
         };
-        if is_named { self.checkpoint().await } else { Ok(()) }
+        if is_named {
+            self.checkpoint().await?;
+        }
+        Ok(set_aside)
     }
 
-    async fn move_payloads(self: &Rc<Self>, segment: Extent) -> Result<()> {
+    fn set_aside(&self, segment: Extent) {
+        let mut state = self.state.borrow_mut();
+        let delay = state.scrub.set_aside.add(segment, self.runtime.now());
+        tracing::warn!(
+            set = state.superblock.set.0,
+            position = state.superblock.position,
+            first_block = segment.start.0,
+            retry_s = delay.as_secs(),
+            "compaction skips a segment that holds unreadable data, and retries it later"
+        );
+    }
+
+    /// Returns whether all pieces of the index in `segment` could be read.
+    async fn move_pieces(self: &Rc<Self>, segment: Extent) -> Result<bool> {
+        let (mut pieces, mut all) = (self.state.borrow().pieces(), true);
+        pieces.retain(|piece| segment.contains(piece.extent().start));
+        for piece in &pieces {
+            all &= self.move_piece(piece).await?;
+        }
+        Ok(all)
+    }
+
+    /// Returns whether all payloads in `segment`, and their rows, could be read.
+    async fn move_payloads(self: &Rc<Self>, segment: Extent) -> Result<bool> {
         let number = self.state.borrow().superblock.regions.segment_of(segment.span());
         let name = segment_name(number.expect("it is a segment"));
         let mut places = Scan::of(&[Table::Places], &name).within(&name).leaping();
+        let mut all = true;
         loop {
             self.check_sound()?;
             let payloads = self.reader().next(&mut places, MOVED_AT_ONCE, payload_of).await?;
             if payloads.is_empty() {
-                return Ok(());
+                return Ok(all);
             }
             self.recall(&Needs::payloads(&payloads)).await?;
             let length = |payload| {
@@ -153,7 +184,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 Some((payload, bytes_in(&stored, segment)))
             };
             let lengths: Vec<_> = payloads.into_iter().filter_map(length).collect();
-            self.move_all(&lengths, segment).await?;
+            all &= self.move_all(&lengths, segment).await?;
         }
     }
 
@@ -161,8 +192,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self: &Rc<Self>,
         payloads: &[(PayloadId, u64)],
         segment: Extent,
-    ) -> Result<()> {
-        let mut rest = payloads;
+    ) -> Result<bool> {
+        let (mut rest, mut all) = (payloads, true);
         while !rest.is_empty() {
             let mut bytes = 0;
             let group = rest.iter().take_while(|(_, length)| {
@@ -172,23 +203,21 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             });
             let (group, after) = rest.split_at(group.count());
             rest = after;
-            self.move_group(group, segment).await?;
+            all &= self.move_group(group, segment).await?;
         }
-        Ok(())
+        Ok(all)
     }
 
     async fn move_group(
         self: &Rc<Self>,
         group: &[(PayloadId, u64)],
         segment: Extent,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let mut copied = Vec::new();
-        let result = self.copy_group(group, segment, &mut copied).await;
-        if let Err(error) = result {
+        let all = self.copy_group(group, segment, &mut copied).await.inspect_err(|_| {
             let mut state = self.state.borrow_mut();
             copied.iter().for_each(|copy| state.release_beyond(&copy.to, &copy.from, 0));
-            return Err(error);
-        }
+        })?;
         let (mut copies, mut turns) = (copied.into_iter(), turns::on(&self.runtime));
         while let Some(copy) = copies.next() {
             turns.one_more().await;
@@ -198,67 +227,78 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 return Err(error);
             }
         }
-        Ok(())
+        Ok(all)
     }
 
+    /// Returns whether every payload of the group could be read.
     async fn copy_group(
         self: &Rc<Self>,
         group: &[(PayloadId, u64)],
         segment: Extent,
         copied: &mut Vec<Copied>,
-    ) -> Result<()> {
-        let (mut small, mut packing) = (Vec::new(), Vec::new());
+    ) -> Result<bool> {
+        let (mut small, mut packing, mut corrupt) = (Vec::new(), Vec::new(), Vec::new());
         for (payload, _) in group {
             self.recall_payload(*payload).await?;
             let Some(from) = self.state.borrow().stored(*payload) else { continue };
-            match &from {
-                Stored::Runs { data_blocks, extents } => {
-                    if let Some(to) =
-                        self.copy_extent(*payload, *data_blocks, extents, segment).await?
-                    {
-                        copied.push(Copied { payload: *payload, from, to });
-                    }
+            let Stored::Runs { data_blocks, extents } = &from else {
+                small.push((*payload, from));
+                continue;
+            };
+            let Some(number) = extents.iter().position(|it| segment.contains(it.start)) else {
+                continue;
+            };
+            let runs_before = extents[..number].iter().map(runs_in).sum();
+            match self.copy_runs(*payload, runs_before, extents[number]).await? {
+                Ok(copy) => {
+                    let extents = [&extents[..number], &copy, &extents[number + 1..]].concat();
+                    let to = Stored::Runs { data_blocks: *data_blocks, extents: extents.into() };
+                    copied.push(Copied { payload: *payload, from, to });
                 }
-                Stored::Packed { .. } => small.push((*payload, from)),
+                Err(error) => corrupt.push((*payload, from, error)),
             }
         }
         for some in small.chunks(SIDE_BY_SIDE) {
-            let shards = join_all(some.iter().map(|(payload, _)| self.read_small(*payload))).await;
+            let shards = join_all(some.iter().map(|(payload, _)| self.sound_small(*payload))).await;
             for ((payload, from), shard) in some.iter().zip(shards) {
-                let sound = shard.ok().filter(|shard| small_is_sound(*payload, shard));
-                packing.extend(sound.map(|shard| (*payload, from.clone(), shard)));
+                match shard {
+                    Ok(shard) => packing.push((*payload, from.clone(), shard)),
+                    Err(Error::PayloadMissing { .. }) => {}
+                    Err(error) if error.class() != Class::Drive => return Err(error),
+                    Err(error) => corrupt.push((*payload, from.clone(), error)),
+                }
+            }
+        }
+        let all = corrupt.is_empty();
+        for (payload, from, error) in corrupt {
+            self.recall_payload(payload).await?;
+            let mut state = self.state.borrow_mut();
+            // Healing may have replaced it meanwhile.
+            if state.stored(payload) == Some(from) {
+                state.report_unsound(payload, error);
             }
         }
         for (payload, from, to) in self.write_packs(packing, State::room_to_grow).await? {
             copied.push(Copied { payload, from, to });
         }
-        self.flush().await
+        self.flush().await.map(|()| all)
     }
 
-    /// Copies of a shard what stands in `segment`, and says where all of it stands then. `None`: a part of that is wrong
-    /// or cannot be read.
-    async fn copy_extent(
-        self: &Rc<Self>,
-        payload: PayloadId,
-        data_blocks: u64,
-        extents: &[Extent],
-        segment: Extent,
-    ) -> Result<Option<Stored>> {
-        let Some(number) = extents.iter().position(|extent| segment.contains(extent.start)) else {
-            return Ok(None);
-        };
-        let runs_before = extents[..number].iter().map(runs_in).sum();
-        let copy = self.copy_runs(payload, runs_before, extents[number]).await?;
-        let all = copy.map(|copy| [&extents[..number], &copy, &extents[number + 1..]].concat());
-        Ok(all.map(|all| Stored::Runs { data_blocks, extents: all.into() }))
+    async fn sound_small(self: &Rc<Self>, payload: PayloadId) -> Result<SmallShard> {
+        read_twice(async || match self.read_small(payload).await? {
+            shard if small_is_sound(payload, &shard) => Ok(shard),
+            _ => Err(Error::Corrupt { what: "small payload", at: BlockIndex(0) }),
+        })
+        .await
     }
 
+    /// Copies one extent of a shard, and says where the copy is. The inner error says why the extent is corrupt.
     async fn copy_runs(
         self: &Rc<Self>,
         payload: PayloadId,
         runs_before: u64,
         from: Extent,
-    ) -> Result<Option<Box<[Extent]>>> {
+    ) -> Result<Result<Box<[Extent]>>> {
         let _pin = self.pin(&mut self.state.borrow_mut(), from.start);
         let data_blocks = from.length.0 - runs_in(&from);
         let to = self
@@ -270,27 +310,27 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         for run in 0..data_blocks.div_ceil(RUN_BLOCKS) {
             let blocks = (data_blocks - run * RUN_BLOCKS).min(RUN_BLOCKS);
             let at = block_of(&[from], checksum_block(run));
-            let written = match verified_run(&*self.storage, payload, runs_before + run, at, blocks)
-                .await
-            {
-                Ok(buffer) => {
-                    let at = place_of_run(&to, run, buffer.length_blocks());
-                    let result = self.storage.write(at, buffer, WriteSync::Cached).await;
-                    result.map(|()| true).map_err(|error| (at, error))
-                }
-                Err(error) => {
-                    tracing::warn!(%payload, %error, "a payload is wrong and stays where it is");
-                    Ok(false)
-                }
+            let read =
+                async || verified_run(&*self.storage, payload, runs_before + run, at, blocks).await;
+            let failed = match read_twice(read).await {
+                Ok(buffer) => match self.write_run(&to, run, buffer).await {
+                    Ok(()) => continue,
+                    Err(error) => Err(error),
+                },
+                Err(error) if error.class() == Class::Drive => Ok(Err(error)),
+                Err(error) => Err(error),
             };
-            if !matches!(written, Ok(true)) {
-                let mut state = self.state.borrow_mut();
-                written.as_ref().err().iter().for_each(|(at, _)| state.segments.spoil(*at));
-                to.iter().for_each(|extent| state.segments.release_extent(*extent, 0));
-                return written.map(|_| None).map_err(|(_, error)| error);
-            }
+            let mut state = self.state.borrow_mut();
+            to.iter().for_each(|extent| state.segments.release_extent(*extent, 0));
+            return failed;
         }
-        Ok(Some(to))
+        Ok(Ok(to))
+    }
+
+    async fn write_run(&self, to: &[Extent], run: u64, buffer: Buffer) -> Result<()> {
+        let at = place_of_run(to, run, buffer.length_blocks());
+        let written = self.storage.write(at, buffer, WriteSync::Cached).await;
+        written.inspect_err(|_| self.state.borrow_mut().segments.spoil(at))
     }
 
     /// Points to the copy, if the payload is still what was copied.
@@ -349,6 +389,14 @@ impl State {
             Stored::Packed { .. } => 0,
         };
         (1, key + 16 * extents)
+    }
+}
+
+/// One bad read may be the fault of a cable or a controller.
+async fn read_twice<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
+    match read().await {
+        Err(error) if error.class() == Class::Drive => read().await,
+        read => read,
     }
 }
 

@@ -40,10 +40,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Ok(())
     }
 
-    /// Has a piece stand elsewhere. Its place is free after the next checkpoint.
-    pub(super) async fn move_piece(self: &Rc<Self>, piece: &Rc<Piece>) -> Result<()> {
-        let Some(Gathered { pages, .. }) = self.gather(piece).await? else { return Ok(()) };
-        self.copy_piece(piece, &pages).await
+    /// Has a piece stand elsewhere. Its place is free after the next checkpoint. Returns whether it could be read.
+    pub(super) async fn move_piece(self: &Rc<Self>, piece: &Rc<Piece>) -> Result<bool> {
+        match self.gather(piece).await {
+            Ok(Some(all)) => self.copy_piece(piece, &all.pages).await.map(|()| true),
+            Ok(None) => Ok(true),
+            Err(error) if error.class() == Class::Drive => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     async fn copy_piece(self: &Rc<Self>, piece: &Piece, pages: &Pages) -> Result<()> {

@@ -12,11 +12,12 @@
 //! longer rests: others come first without anybody counting them. Resting is the caller's business, who
 //! holds no drive meanwhile.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
 use super::payload::{Pin, block_of};
+use super::set_aside::SetAside;
 use super::verify::{small_is_sound, verified_run};
 use super::{Drive, State};
 use crate::checksum::{RUN_BLOCKS, checksum_block};
@@ -32,6 +33,8 @@ use crate::units::{BlockCount, BlockIndex, Key, PayloadId};
 
 /// Payloads that are looked up at once.
 const AHEAD: usize = 256;
+/// Corrupt shards that wait to be handed to healing. Later compactions and scrubs find further ones again.
+const UNREPORTED_MAX: usize = 1024;
 /// Longest rest: what is written meanwhile may change the pace.
 const REST_MAX: Duration = Duration::from_secs(60);
 /// How much longer than a read the rest after it is, at least.
@@ -85,6 +88,9 @@ pub(super) struct Scrub {
     ahead: VecDeque<PayloadId>,
     /// The pieces of the index that this pass has not read, once all payloads are behind it.
     pieces: Option<Vec<Rc<Piece>>>,
+    /// Corrupt shards that were not handed to healing yet.
+    unreported: BTreeMap<PayloadId, Unsound>,
+    pub(super) set_aside: SetAside,
 }
 
 /// With when it began. When the next one does follows from the pace of the moment.
@@ -145,6 +151,19 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let unsound = self.state.borrow_mut().note_verified(&look.next, read)?;
         self.keep_place();
         Ok(Scrubbed { rest, unsound, is_end: false })
+    }
+
+    /// Takes the corrupt shards that compaction found or that were deferred. The caller hands them to healing.
+    pub fn take_unsound(&self) -> Vec<Unsound> {
+        std::mem::take(&mut self.state.borrow_mut().scrub.unreported).into_values().collect()
+    }
+
+    /// Keeps a corrupt shard that cannot be handed to healing yet for the next [`Self::take_unsound`].
+    pub fn defer_unsound(&self, unsound: Unsound) {
+        let queue = &mut self.state.borrow_mut().scrub.unreported;
+        if queue.len() < UNREPORTED_MAX {
+            queue.insert(unsound.payload, unsound);
+        }
     }
 
     async fn verify_next_piece(self: &Rc<Self>) -> Result<Option<u64>> {
@@ -226,8 +245,17 @@ impl Scrub {
     /// Goes on where the superblock says.
     pub(super) fn resume(at: u64) -> Self {
         let payload = PayloadId(u128::from(at) << 64);
-        let ahead = VecDeque::new();
-        Self { payload, run: 0, suspect: None, pass: Pass::Due, unsound: 0, ahead, pieces: None }
+        Self {
+            payload,
+            run: 0,
+            suspect: None,
+            pass: Pass::Due,
+            unsound: 0,
+            ahead: VecDeque::new(),
+            pieces: None,
+            unreported: BTreeMap::new(),
+            set_aside: SetAside::default(),
+        }
     }
 
     pub(super) fn unsound(&self) -> u64 {
@@ -296,10 +324,29 @@ impl State {
             return Ok(None);
         }
         self.go_on_with(behind, 0);
-        let Some(held) = self.index.sound(payload) else { return Ok(None) };
-        let (key, is_named) = (held.origin.key.clone(), self.index.is_named(payload));
+        Ok(self.count_unsound(payload, error))
+    }
+
+    /// Counts a recalled payload as corrupt, unless it is gone or already known to be corrupt.
+    fn count_unsound(&mut self, payload: PayloadId, error: Error) -> Option<Unsound> {
+        let key = self.index.sound(payload)?.origin.key.clone();
+        let is_named = self.index.is_named(payload);
         self.scrub.unsound += 1;
-        Ok(Some(Unsound { payload, key, is_named, error, count: self.scrub.unsound }))
+        Some(Unsound { payload, key, is_named, error, count: self.scrub.unsound })
+    }
+
+    /// Queues a recalled payload that failed verification for [`Drive::take_unsound`].
+    pub(super) fn report_unsound(&mut self, payload: PayloadId, error: Error) {
+        let queue = &self.scrub.unreported;
+        if queue.len() < UNREPORTED_MAX
+            && !queue.contains_key(&payload)
+            && let Some(unsound) = self.count_unsound(payload, error)
+        {
+            let Unsound { key, error, .. } = &unsound;
+            let (set, position) = (self.superblock.set.0, self.superblock.position);
+            tracing::warn!(set, position, ?key, %payload, %error, "compaction found a corrupt shard; it is handed to healing");
+            self.scrub.unreported.insert(payload, unsound);
+        }
     }
 
     /// Bytes of the present pass that are done.

@@ -3,6 +3,7 @@
 
 mod calls;
 mod client;
+mod compaction;
 mod crash;
 mod duties;
 mod faults;

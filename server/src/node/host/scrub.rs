@@ -7,14 +7,13 @@ use std::time::Duration;
 use basalt_engine::drive::{Drive, Pace, Unsound};
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Runtime;
-use basalt_engine::units::{Key, PayloadId};
 use basalt_net::mailbox::Mailbox;
 
 use super::{Bay, Host};
 use crate::object::Store;
 use crate::settings::adjustable::rest_for;
 
-/// Between two looks whether there is a drive to scrub, and whether others tell who needs a shard.
+/// Between two looks whether there is a drive to scrub, and between two attempts to hand a shard to healing.
 const WAIT: Duration = Duration::from_secs(10);
 /// So many wrong shards are no accidents: the drive is going.
 const MASSES: u64 = 100;
@@ -35,6 +34,28 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             };
             rest_for(&self.runtime, rest, || pace() != present).await;
         }
+    }
+
+    /// Hands corrupt shards to healing that compaction has found, or for which an earlier attempt has failed.
+    pub(super) fn report_corrupt_shards<M: Mailbox>(self: &Rc<Self>, store: &Store<M, R>) {
+        let Some(drive) = self.drive().filter(|_| !self.is_reporting.get()) else { return };
+        let found = drive.take_unsound();
+        if found.is_empty() {
+            return;
+        }
+        self.is_reporting.set(true);
+        let (host, store) = (self.clone(), store.clone());
+        self.runtime.spawn(async move {
+            let mut all = true;
+            for unsound in found.into_iter().take_while(|_| drive.fenced().is_none()) {
+                all &= host.hand_to_healing(&drive, &store, unsound).await;
+            }
+            drop(drive);
+            if !all {
+                host.runtime.sleep(WAIT).await;
+            }
+            host.is_reporting.set(false);
+        });
     }
 
     /// A damaged drive changes nothing, and is salvaged in the end; a candidate holds nothing.
@@ -59,65 +80,48 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             tracing::info!(drive = self.bay.name(), "every shard of the drive was verified");
         }
         if let Some(unsound) = scrubbed.unsound {
-            self.have_mended(drive, store, unsound).await;
+            let Unsound { payload, key, error, .. } = &unsound;
+            let name = self.bay.name();
+            tracing::warn!(drive = name, ?key, %payload, %error, "scrub found a shard that is wrong");
+            self.hand_to_healing(drive, store, unsound).await;
         }
         scrubbed.rest
     }
 
-    async fn have_mended<M: Mailbox>(
+    /// Marks the shard as missing, so that healing rebuilds it. Where the drive or the set cannot do that now, the shard
+    /// is deferred and the result is `false`.
+    async fn hand_to_healing<M: Mailbox>(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store<M, R>,
         unsound: Unsound,
-    ) {
-        let Unsound { payload, key, is_named, error, count } = unsound;
-        tracing::warn!(drive = self.bay.name(), %payload, %error, "scrub found a shard that is wrong");
-        if count == MASSES {
+    ) -> bool {
+        let payload = unsound.payload;
+        let key = match unsound.is_named {
+            true => Ok(Some(unsound.key.clone())),
+            false => store.key_that_lists(self.set, &unsound.key, payload).await,
+        };
+        let handed = match key {
+            // No object needs the shard.
+            Ok(None) => Ok(()),
+            Ok(Some(key)) => match drive.handle(Request::DoubtShard { payload, key }).await {
+                Reply::Failed(error) => Err(error.to_string()),
+                _ => Ok(()),
+            },
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(error) = handed {
+            tracing::debug!(drive = self.bay.name(), %payload, error, "shard not handed to healing yet");
+            drive.defer_unsound(unsound);
+            return false;
+        }
+        if unsound.count == MASSES {
             tracing::error!(
                 drive = self.bay.name(),
-                shards = count,
+                shards = unsound.count,
                 "the drive gives back other bytes than it was given, again and again: replace it"
             );
         }
-        let key = match is_named {
-            true => Some(key),
-            false => self.key_that_lists(drive, store, &key, payload).await,
-        };
-        let Some(key) = key else { return };
-        let doubt = || Request::DoubtShard { payload, key: key.clone() };
-        // The scrub does not come past again for long: it waits until the drive has taken note.
-        while let Reply::Failed(error) = drive.handle(doubt()).await {
-            if !self.is_in_use(drive) {
-                return;
-            }
-            tracing::debug!(drive = self.bay.name(), %payload, %error, "not given to repair yet");
-            self.runtime.sleep(WAIT).await;
-        }
-    }
-
-    /// Whether the drive still stands here and works.
-    fn is_in_use(&self, drive: &Rc<Drive<R, B::Storage>>) -> bool {
-        drive.fenced().is_none() && self.drive().is_some_and(|here| Rc::ptr_eq(&here, drive))
-    }
-
-    /// The key whose manifest lists the shard; `None` where nobody needs it. As long as the set cannot say,
-    /// the scrub waits: it would not come past again for long.
-    async fn key_that_lists<M: Mailbox>(
-        &self,
-        drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
-        staged: &Key,
-        payload: PayloadId,
-    ) -> Option<Key> {
-        while self.is_in_use(drive) {
-            match store.key_that_lists(self.set, staged, payload).await {
-                Ok(key) => return key,
-                Err(error) => {
-                    tracing::debug!(%payload, %error, "nobody can say yet who needs a shard");
-                    self.runtime.sleep(WAIT).await;
-                }
-            }
-        }
-        None
+        true
     }
 }
