@@ -94,6 +94,8 @@ pub struct Host<B: Bay, R: Runtime> {
     /// The damaged drive that was closed to be salvaged.
     to_salvage: Cell<Option<DriveId>>,
     rollback: RollbackCheck,
+    /// Corrupt shards are being handed to healing.
+    is_reporting: Cell<bool>,
     meter: Meter,
 }
 
@@ -131,6 +133,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             read_again: RefCell::default(),
             to_salvage: Cell::default(),
             rollback: RollbackCheck::default(),
+            is_reporting: Cell::new(false),
             meter: Meter::default(),
         })
     }
@@ -297,6 +300,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         self.runtime.spawn(self.clone().guard_against_rollback(store.clone()));
         loop {
             self.runtime.sleep(LOOK_INTERVAL).await;
+            self.report_corrupt_shards(&store);
             match self.drive() {
                 Some(drive) => self.watch_open(&drive, &store, patience, &silences).await,
                 None => {
