@@ -11,6 +11,8 @@
 //!   new, fails, and what memory says is never shown again. It may be opened anew.
 //! - A drive whose journal or checkpoint lost something it once held is damaged: it takes no part
 //!   in the protocol and changes nothing, but still reads out payloads and keys.
+//! - An unreadable page of the index fails the requests that need it, and no others. So the drive never votes on a key
+//!   whose state it cannot read.
 
 mod at_once;
 mod checkpointing;
@@ -25,6 +27,7 @@ mod protocol;
 mod purge;
 mod readers;
 mod reading;
+mod rebuild;
 mod room;
 mod runs;
 mod salvage;
@@ -63,6 +66,7 @@ pub use opening::Format;
 pub use readers::KEPT_FOR;
 use readers::Readers;
 use reading::Reader;
+pub use rebuild::{KeyRange, LostRanges, Peers, Rebuilt};
 pub use salvage::Salvaged;
 pub use scan::Selection;
 use scrub::Scrub;
@@ -282,7 +286,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             Request::Status => Ok(Reply::Status(Box::new(self.status()))),
             Request::Usage { after, limit } => Ok(self.usage(after, limit)),
         }?;
-        if self.state.borrow().index.tree.runs().are_littered() {
+        if self.state.borrow().index.tree.runs().are_littered() && self.unreadable_pages() == 0 {
             self.merge_runs();
         }
         Ok(reply)
@@ -341,7 +345,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         superblock.map.drives[usize::from(position.0)].drive == superblock.drive
     }
 
-    /// What is missing, if the drive lost something it once held.
+    /// What is missing, if the whole drive is damaged. [`Self::unreadable_pages`] tells of damage to a part of its keys.
     pub fn damaged(&self) -> Option<Error> {
         self.state.borrow().damage.clone()
     }

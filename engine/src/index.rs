@@ -23,6 +23,7 @@
 
 pub mod audit;
 pub mod counts;
+pub mod journaled;
 pub mod list;
 pub mod memory;
 mod names;

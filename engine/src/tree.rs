@@ -5,6 +5,7 @@
 //! Changes gather in a [`memtable`]. A checkpoint freezes that and writes it as a [`run`]; runs are [`merge`]d one
 //! [`piece`] at a time. A piece consists of [`page`]s: [`leaf`]s with rows, a guide to these, and a [`filter`]. All
 //! pages share one [`cache`]. [`scan`] goes through rows in their order, and leaps over those that are gone.
+//! Pages that cannot be read are recorded in [`lost`].
 //!
 //! Invariants:
 //! - Of what several layers say of a subject the newest counts: the memtable, the frozen one, the runs from last to
@@ -19,6 +20,7 @@ pub mod filter;
 mod gaps;
 pub mod leaf;
 mod leap;
+pub mod lost;
 pub mod memtable;
 pub mod merge;
 pub mod page;
@@ -31,6 +33,7 @@ use std::rc::Rc;
 
 use cache::{Cache, Lent};
 use gaps::Gaps;
+use lost::Losses;
 use memtable::Memtable;
 use piece::{Built, Missing, Piece};
 use run::{Run, Runs};
@@ -118,6 +121,15 @@ pub enum Lack {
     Sense(MalformedEntry),
 }
 
+impl Lack {
+    pub fn page(&self) -> Option<&Missing> {
+        match self {
+            Self::Page(page) => Some(page),
+            Self::Sense(_) => None,
+        }
+    }
+}
+
 impl From<MalformedEntry> for Lack {
     fn from(malformed: MalformedEntry) -> Self {
         Self::Sense(malformed)
@@ -134,6 +146,7 @@ pub struct Tree {
     gaps: RefCell<Gaps>,
     /// Where pieces stood that the runs do not have any more, and a manifest may.
     retired: Vec<Extent>,
+    pub losses: Losses,
 }
 
 impl Tree {
@@ -147,6 +160,7 @@ impl Tree {
             cache,
             gaps: RefCell::default(),
             retired: Vec::new(),
+            losses: Losses::default(),
         }
     }
 
@@ -229,7 +243,7 @@ impl Tree {
 
     /// The run that is to be merged into next, if any is: see [`Runs::next_merge`].
     pub fn next_merge(&mut self, is_full: bool) -> Option<usize> {
-        self.runs.next_merge(is_full)
+        self.runs.next_merge(is_full).filter(|number| Some(*number) != self.losses.stuck_merge)
     }
 
     /// A step of the merge into run `number` has made `piece` of everything before `rest`.
@@ -246,11 +260,13 @@ impl Tree {
     /// No run has this piece any more.
     pub fn retire(&mut self, piece: &Piece) {
         self.cache.forget(piece);
+        self.losses.forget(piece);
         self.retired.push(piece.extent());
     }
 
     /// A copy of `piece` stands at `copy`, and takes its place if that is still wanted.
     pub fn note_copied(&mut self, piece: &Piece, copy: Extent) {
+        self.losses.forget(piece);
         self.retired.push(if piece.is_retired() { copy } else { piece.move_to(copy) });
     }
 

@@ -92,8 +92,11 @@ async fn check_the_first_two(story: &Story) {
 fn an_index_that_rots_is_repaired_from_the_other_drives() {
     tell(1, Setting::default(), async |story: &Story| {
         let (before, ..) = rot_indexes(story, 1).await;
-        let now = voters(story);
-        assert!(now[0] != before[0] && now[1..] == before[1..], "{now:?} after {before:?}");
+        assert_eq!(voters(story), before);
+        for (_, host) in story.shared.hosts().values() {
+            let drive = host.drive().expect("it is open");
+            assert_eq!((drive.damaged(), drive.unreadable_pages()), (None, 0));
+        }
         check_the_first_two(story).await;
     });
 }

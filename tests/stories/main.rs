@@ -4,6 +4,7 @@
 mod away;
 mod busy;
 mod degraded;
+mod corrupt_index;
 mod lasting;
 mod late;
 mod many_versions;

@@ -170,20 +170,25 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     async fn move_payloads(self: &Rc<Self>, segment: Extent) -> Result<bool> {
         let number = self.state.borrow().superblock.regions.segment_of(segment.span());
         let name = segment_name(number.expect("it is a segment"));
-        let mut places = Scan::of(&[Table::Places], &name).within(&name).leaping();
+        let mut places = Scan::of(&[Table::Places], &name).within(&name).leaping().lenient();
         let mut all = true;
         loop {
             self.check_sound()?;
             let payloads = self.reader().next(&mut places, MOVED_AT_ONCE, payload_of).await?;
             if payloads.is_empty() {
-                return Ok(all);
+                return Ok(all && places.lost_until().is_none());
             }
-            self.recall(&Needs::payloads(&payloads)).await?;
-            let length = |payload| {
-                let stored = self.state.borrow().stored(payload)?;
-                Some((payload, bytes_in(&stored, segment)))
-            };
-            let lengths: Vec<_> = payloads.into_iter().filter_map(length).collect();
+            // Side by side first. Where a page is lost, that costs only the payloads in it.
+            let are_recalled = self.reader().try_recall(&Needs::payloads(&payloads)).await?;
+            let mut lengths = Vec::new();
+            for payload in payloads {
+                if are_recalled || self.reader().try_recall(&Needs::payload(&payload)).await? {
+                    let stored = self.state.borrow().stored(payload);
+                    lengths.extend(stored.map(|stored| (payload, bytes_in(&stored, segment))));
+                } else {
+                    all = false;
+                }
+            }
             all &= self.move_all(&lengths, segment).await?;
         }
     }
@@ -238,8 +243,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         copied: &mut Vec<Copied>,
     ) -> Result<bool> {
         let (mut small, mut packing, mut corrupt) = (Vec::new(), Vec::new(), Vec::new());
+        let mut all = true;
         for (payload, _) in group {
-            self.recall_payload(*payload).await?;
+            if !self.reader().try_recall(&Needs::payload(payload)).await? {
+                all = false;
+                continue;
+            }
             let Some(from) = self.state.borrow().stored(*payload) else { continue };
             let Stored::Runs { data_blocks, extents } = &from else {
                 small.push((*payload, from));
@@ -269,7 +278,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 }
             }
         }
-        let all = corrupt.is_empty();
+        all &= corrupt.is_empty();
         for (payload, from, error) in corrupt {
             self.recall_payload(payload).await?;
             let mut state = self.state.borrow_mut();

@@ -110,7 +110,9 @@ impl<'a, S: Storage> Inspection<'a, S> {
     }
     /// What is missing, if the drive lost something that it once held, of all that was looked at so far.
     pub fn damage(&self) -> Option<Error> {
-        self.loaded.state.borrow().damage.clone()
+        let state = self.loaded.state.borrow();
+        let lost = state.index.tree.losses.iter().next().map(|lost| &lost.error);
+        state.damage.as_ref().or(lost).cloned()
     }
 
     /// The batches behind the last checkpoint.

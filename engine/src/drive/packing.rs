@@ -55,7 +55,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 state.release_stored(stored, 0);
             }
         }
-        recalled
+        recalled.map_err(|error| state.note_checkpoint_blocked(error))
     }
 
     /// Writes small payloads one behind the other, leaving the reserve free. Says where each

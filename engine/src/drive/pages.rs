@@ -1,15 +1,15 @@
-//! Verifying the pieces of the index where they stand, and moving them. A page that is wrong takes nothing away if
-//! memory has it: its piece is written anew. Otherwise the drive is damaged, while the others still have everything
-//! ([`super::salvage`]).
+//! Verifying the pieces of the index where they stand, and moving them. A corrupt page costs nothing if memory has it or
+//! if it can be derived: its piece is written anew. Any other is recorded as lost, until it can be read again or the
+//! index is rebuilt ([`super::rebuild`]).
 
 use std::rc::Rc;
 
 use super::{Drive, State};
-use crate::error::{Class, Result};
+use crate::error::{Class, Error, Result};
 use crate::seam::{Runtime, Storage};
 use crate::segment::Stream;
 use crate::tree::cache::Lent;
-use crate::tree::piece::{Pages, Piece};
+use crate::tree::piece::{Missing, Pages, Piece};
 
 /// All pages of a piece.
 struct Gathered {
@@ -19,14 +19,42 @@ struct Gathered {
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Reads all pages of the index.
+    /// Reads all pages of the index. Fails with the first error, after all pieces were tried.
     pub async fn verify_index(self: &Rc<Self>) -> Result<()> {
-        self.check_sound()?;
-        let pieces = self.state.borrow().pieces();
+        let (pieces, mut result) = (self.state.borrow().pieces(), self.check_sound());
         for piece in pieces {
-            self.verify_piece(&piece).await?;
+            self.check_sound()?;
+            result = result.and(self.verify_piece(&piece).await);
         }
-        Ok(())
+        result
+    }
+
+    /// Pages of the index that are known to be unreadable. Requests that need one fail, and all others are served.
+    pub fn unreadable_pages(&self) -> usize {
+        self.state.borrow().index.tree.losses.count()
+    }
+
+    /// Whether [`Self::reread_index`] has anything to do.
+    pub fn has_index_faults(&self) -> bool {
+        self.unreadable_pages() > 0 || self.state.borrow().index.tree.losses.has_rewrites()
+    }
+
+    /// Writes the pieces anew whose guide or filter is corrupt, and reads the lost pages again. Returns why the first of
+    /// those that stay lost cannot be read.
+    pub async fn reread_index(self: &Rc<Self>) -> Option<Error> {
+        let pieces = self.state.borrow_mut().index.tree.losses.take_rewrites();
+        for piece in pieces.iter().take_while(|_| self.check_sound().is_ok()) {
+            if let Err(error) = self.verify_piece(piece).await {
+                tracing::debug!(%error, "a piece of the index was not written anew");
+            }
+        }
+        let lost = self.state.borrow().lost_pages();
+        for page in lost {
+            if self.reader().read(&page).await.is_ok() {
+                self.state.borrow_mut().index.tree.losses.clear(&page);
+            }
+        }
+        self.state.borrow().index.tree.losses.iter().next().map(|lost| lost.error.clone())
     }
 
     /// Reads one piece. Where it is wrong and is written anew, all is well.
@@ -67,29 +95,44 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
         };
         let mut all = Gathered { pages: Pages::new(), is_unsound: false };
-        while let Some(next) = wanted.get(all.pages.len()) {
-            match reader.read(next).await {
-                Ok(pages) if pages.is_empty() => return Ok(None),
-                Ok(pages) => all.pages.extend(pages),
-                Err(error) if error.class() != Class::Drive => return Err(error),
-                Err(error) => {
-                    let Ok(page) = piece.page(next, &lent) else {
-                        return Err(self.state.borrow_mut().note_damage(error, Some(next)));
+        let (mut at, mut failure) = (0, None);
+        while let Some(next) = wanted.get(at) {
+            let pages = match reader.read(next).await {
+                Err(error) if error.class() == Class::Drive => {
+                    all.is_unsound = true;
+                    let in_memory = piece.page(next, &lent).ok();
+                    let substitute = match in_memory {
+                        Some(page) => Some(vec![(next.blocks.start, page)]),
+                        None => reader.derive(next).await?,
+                    };
+                    let Some(substitute) = substitute else {
+                        let error = self.state.borrow_mut().note_unreadable(error, next, &lent);
+                        (at, failure) = (at + 1, failure.or(Some(error)));
+                        continue;
                     };
                     let superblock = &self.state.borrow().superblock;
                     let (set, position) = (superblock.set.0, superblock.position);
                     tracing::error!(set, position, %error, "the index of a drive is wrong where it stands; it is written anew");
-                    all.pages.push((next.blocks.start, page));
-                    all.is_unsound = true;
+                    substitute
                 }
+                read => read?,
+            };
+            if pages.is_empty() {
+                return Ok(None);
             }
+            at += pages.len();
+            all.pages.extend(pages);
         }
-        Ok(Some(all))
+        failure.map_or(Ok(Some(all)), Err)
     }
 }
 
 impl State {
     pub(super) fn pieces(&self) -> Vec<Rc<Piece>> {
         self.index.tree.runs().pieces().cloned().collect()
+    }
+
+    pub(super) fn lost_pages(&self) -> Vec<Missing> {
+        self.index.tree.losses.iter().map(|lost| lost.page.clone()).collect()
     }
 }

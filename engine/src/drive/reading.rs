@@ -2,7 +2,10 @@
 //!
 //! What was recalled is at hand until the caller waits for something else: a step calls [`Reader::recall`] last
 //! before it begins. Pages are read without pins: where a piece was given up or moved meanwhile, whatever stands in
-//! its place fails the checksum, and the index is asked again. Any other page that fails makes the drive damaged.
+//! its place fails the checksum, and the index is asked again.
+//!
+//! Any other page that fails costs only the requests that need it. A filter is bypassed, a guide is derived from its
+//! leaves, and a leaf is recorded as lost ([`crate::tree::lost`]) until it can be read again or the index is rebuilt.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -25,6 +28,9 @@ use crate::units::{BlockCount, BlockIndex};
 
 /// Pages that are read side by side for one question.
 const SIDE_BY_SIDE: usize = 64;
+
+/// With more lost pages than these the whole drive is damaged.
+const LOST_PAGES_MAX: usize = 1024;
 
 type Decoded<T> = std::result::Result<T, MalformedEntry>;
 
@@ -67,12 +73,46 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
                 let index = &self.state.borrow().index;
                 index.tree.go_on(scan, &mut |row| visit(index, row))
             };
-            let shared = scan.shares_pages();
             match gone_on {
                 Ok(true) => return Ok(()),
                 Ok(false) => (self.turn)().await,
-                Err(lack) => Box::pin(self.fetch(vec![lack], &mut scan.lent, shared)).await?,
+                Err(lack) => Box::pin(self.fetch_for(scan, lack)).await?,
             }
+        }
+    }
+
+    async fn fetch_for(&self, scan: &mut Scan, lack: Lack) -> Result<()> {
+        let (page, shared) = (lack.page().cloned(), scan.shares_pages());
+        let fetched = self.fetch(vec![lack], &mut scan.lent, shared).await;
+        match page.filter(|page| fetched.is_err() && self.is_lost(page)) {
+            Some(lost) if scan.do_without(&lost) => Ok(()),
+            _ => fetched,
+        }
+    }
+
+    fn is_lost(&self, page: &Missing) -> bool {
+        self.state.borrow().index.tree.losses.has(page)
+    }
+
+    /// Whether the newest row of `subject` is known. It is not where a lost page may have one.
+    pub(super) async fn knows(&self, subject: &[u8]) -> Result<bool> {
+        let mut lent = Lent::default();
+        loop {
+            let found = self.state.borrow().index.tree.get(subject, &lent, |_| Ok(()));
+            let Err(lack) = found else { return Ok(true) };
+            let page = lack.page().cloned();
+            if let Err(error) = self.fetch(vec![lack], &mut lent, true).await {
+                return page.filter(|page| self.is_lost(page)).map(|_| false).ok_or(error);
+            }
+        }
+    }
+
+    /// As [`Self::recall`]. Returns `false` where a page cannot be read.
+    pub(super) async fn try_recall(&self, needs: &Needs<'_>) -> Result<bool> {
+        match self.recall(needs).await {
+            Ok(()) => Ok(true),
+            Err(error) if error.class() == Class::Drive => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
@@ -83,6 +123,17 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         count: usize,
         decode: fn(Row<'_>) -> Decoded<V>,
     ) -> Result<Vec<V>> {
+        let (found, walked) = self.next_until_failure(scan, count, decode).await;
+        walked.map(|()| found)
+    }
+
+    /// As [`Self::next`]. After a failure it also returns the rows before it.
+    pub(super) async fn next_until_failure<V>(
+        &self,
+        scan: &mut Scan,
+        count: usize,
+        decode: fn(Row<'_>) -> Decoded<V>,
+    ) -> (Vec<V>, Result<()>) {
         let mut found = Vec::new();
         let mut visit = |_: &Index, row: Row<'_>| {
             if found.len() == count {
@@ -91,7 +142,8 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
             found.extend(row.value.map(|_| decode(row)).transpose()?);
             Ok(Step::Next)
         };
-        self.walk(scan, &mut visit).await.map(|()| found)
+        let walked = self.walk(scan, &mut visit).await;
+        (found, walked)
     }
 
     /// Applies entries that were read back from `at`, up to the first that makes no sense.
@@ -125,17 +177,48 @@ impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
         wanted.dedup_by(|next, before| {
             next.piece.extent() == before.piece.extent() && next.blocks.end <= reach(before).end
         });
-        let reads = wanted.iter().map(async |missing| (missing, self.read(missing).await));
+        let reads =
+            wanted.iter().map(async |missing| (missing, self.read_or_derive(missing).await));
         let mut reads = futures_util::stream::iter(reads).buffer_unordered(SIDE_BY_SIDE);
         while let Some((missing, read)) = reads.next().await {
             let mut state = self.state.borrow_mut();
-            let pages = read.map_err(|error| state.note_damage(error, Some(missing)))?;
+            let pages = read.map_err(|error| state.note_unreadable(error, missing, lent))?;
+            state.index.tree.losses.clear(missing);
             if shared {
                 state.index.tree.cache_mut().keep(&missing.piece, &pages);
             }
             lent.add(&missing.piece, pages);
         }
         Ok(())
+    }
+
+    async fn read_or_derive(&self, missing: &Missing) -> Result<Pages> {
+        if let Some(error) = self.state.borrow().index.tree.losses.final_error(missing) {
+            return Err(error);
+        }
+        match self.read(missing).await {
+            Err(error) if error.class() == Class::Drive => {
+                let derived = self.derive(missing).await?.ok_or(error)?;
+                self.state.borrow_mut().index.tree.losses.rewrite_later(&missing.piece);
+                Ok(derived)
+            }
+            read => read,
+        }
+    }
+
+    /// A correct substitute for a page of a filter, or for a guide whose leaves can all be read.
+    pub(super) async fn derive(&self, missing: &Missing) -> Result<Option<Pages>> {
+        if let Some(filter) = missing.open_filter() {
+            return Ok(Some(filter));
+        }
+        let Some(leaves) = missing.piece.leaves_for(missing) else { return Ok(None) };
+        match self.read(&leaves).await {
+            // The piece went away.
+            Ok(leaves) if leaves.is_empty() => Ok(Some(leaves)),
+            Ok(leaves) => Ok(missing.piece.guide_to(&leaves)),
+            Err(error) if error.class() == Class::Drive => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// The page as it stands on the drive, and those behind it if they are wanted; nothing where its piece went away.
@@ -172,6 +255,25 @@ fn place(missing: &Missing, blocks: &Range<u32>) -> BlockIndex {
 }
 
 impl State {
+    /// A page of the index could not be read. A drive of format 1 makes its tree anew when it is opened again.
+    pub(super) fn note_unreadable(&mut self, error: Error, page: &Missing, lent: &Lent) -> Error {
+        if error.class() != Class::Drive {
+            return error;
+        }
+        self.index.tree.note_lost(page, error.clone(), lent);
+        match self.former.is_some() || self.index.tree.losses.count() > LOST_PAGES_MAX {
+            true => self.note_damage(error, Some(page)),
+            false => error,
+        }
+    }
+
+    /// A checkpoint has failed to read the index. The drive cannot go on without checkpoints, so all of it is damaged.
+    pub(super) fn note_checkpoint_blocked(&mut self, error: Error) -> Error {
+        let lost = self.index.tree.losses.iter().find(|lost| lost.error == error);
+        let page = lost.map(|lost| lost.page.clone());
+        self.note_damage(error, page.as_ref())
+    }
+
     /// Something that the drive once held could not be read. The first damage stays; a drive that is out of reach has
     /// none by that.
     pub(super) fn note_damage(&mut self, error: Error, page: Option<&Missing>) -> Error {

@@ -90,7 +90,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         });
     }
 
-    /// One step of a merge. Says whether one was due.
+    /// One step of a merge. Says whether one was due and could be made.
     pub(super) async fn merge_a_piece(self: &Rc<Self>) -> Result<bool> {
         let is_full = self.state.borrow().is_full_with_index();
         let Some(number) = self.state.borrow_mut().index.tree.next_merge(is_full) else {
@@ -98,7 +98,15 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         let (mut scan, mut merging) = (Scan::of_merge(number), Merging::new(self.builder()));
         scan.at_once *= 2 + self.run_count().saturating_sub(RUNS.0) / 2;
-        self.reader().walk(&mut scan, &mut |_, row| Ok(merging.visit(row))).await?;
+        let walked = self.reader().walk(&mut scan, &mut |_, row| Ok(merging.visit(row))).await;
+        if let Err(error) = walked {
+            let tree = &mut self.state.borrow_mut().index.tree;
+            if !tree.losses.iter().any(|lost| lost.error == error) {
+                return Err(error);
+            }
+            tree.note_stuck(number);
+            return Ok(false);
+        }
         let (rest, stream) = (scan.rest(), self.state.borrow().stream_of_merge(number));
         let piece = self.place(merging.end(), stream, State::merge_reserve).await?;
         self.state.borrow_mut().index.tree.note_merged(number, piece, rest);

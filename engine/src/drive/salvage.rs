@@ -4,7 +4,7 @@
 //! Invariants:
 //! - It has another id. What it had promised may be forgotten, so no map knows it, and it votes only once it was
 //!   compared with the others.
-//! - Of all that a lost page may have said, nothing is taken over: older runs may say what is not true any more.
+//! - No row is taken over that a lost page may supersede: older runs may say what is not true any more.
 //! - Where not all of the journal could be applied, payloads may have moved since: only those are taken over that are
 //!   read and found sound.
 //! - Nothing that the damaged drive knows of is overwritten before the new superblock stands. Where this is cut or
@@ -27,9 +27,8 @@ use crate::index::{Index, Payload};
 use crate::journal::Boundary;
 use crate::seam::{Runtime, Storage};
 use crate::superblock::{self, Superblock};
-use crate::tree::piece::Missing;
 use crate::tree::scan::{Scan, Step};
-use crate::tree::{Row, Table};
+use crate::tree::{Row, Subject, Table};
 use crate::turns::AT_ONCE;
 use crate::units::{DriveId, Key, PayloadId};
 
@@ -41,18 +40,16 @@ pub struct Salvaged {
     pub of: u64,
 }
 
-type Decode<V> = fn(&Index, Row<'_>) -> std::result::Result<Option<V>, MalformedEntry>;
+pub(super) type Decode<V> = fn(&Index, Row<'_>) -> std::result::Result<Option<V>, MalformedEntry>;
 
 /// Payloads that are verified side by side.
 const SIDE_BY_SIDE: usize = 8;
 
 /// The damaged drive.
-struct Old<'a, S, T> {
-    reader: Reader<'a, S, T>,
+pub(super) struct Old<'a, S, T> {
+    pub(super) reader: Reader<'a, S, T>,
     /// Something was lacking when it was opened.
     may_be_outdated: bool,
-    /// The pages that were passed over.
-    lost: RefCell<Vec<Missing>>,
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
@@ -87,7 +84,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let drive = Self::of(runtime.clone(), storage, Loaded { state: RefCell::new(state), head });
         let may_be_outdated = old.borrow().damage.is_some();
         let reader = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
-        let old = Old { reader, may_be_outdated, lost: RefCell::default() };
+        let old = Old::new(reader, may_be_outdated);
         drive.measure_capacity().await;
         drive.keep_clear_of(&old).await?;
         let count = |state: &RefCell<State>| {
@@ -97,11 +94,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let salvaged = || Salvaged { kept: count(&drive.state), of: count(old.reader.state) };
         drive.take_over(&old, &|| tell(salvaged())).await?;
         let salvaged = salvaged();
-        for page in old.lost.take() {
-            if old.reader.read(&page).await.is_ok() {
-                return Err(Error::Unavailable { reason: "what it could not read, it can now" });
-            }
-        }
+        old.check_still_lost().await?;
         old.reader.state.borrow_mut().forget_index(&runtime);
         if !can_be_spared().await {
             return Err(Error::Unavailable { reason: "its set cannot do without what it lost" });
@@ -113,8 +106,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Takes for live whatever the damaged drive has.
-    async fn keep_clear_of(&self, old: &Old<'_, S, impl AsyncFn()>) -> Result<()> {
-        let mut payloads = Scan::of(&[Table::Payloads], &[]);
+    pub(super) async fn keep_clear_of(&self, old: &Old<'_, S, impl AsyncFn()>) -> Result<()> {
+        let mut payloads = Scan::of(&[Table::Payloads], &[]).lenient();
         let mut spans: Vec<_> =
             old.reader.state.borrow().index_extents().map(|own| own.span()).collect();
         loop {
@@ -147,25 +140,30 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         for bucket in old.reader.state.borrow().index.counts.closed() {
             self.state.borrow_mut().index.set_closed(bucket, true);
         }
-        let mut payloads = Scan::of(&[Table::Payloads], &[]);
+        let mut payloads = Scan::of(&[Table::Payloads], &[]).lenient();
         while let next = old.readable(&mut payloads, Index::payload_in).await?
             && !next.is_empty()
         {
             self.reader().replay(old.entries_of(next).await?, Default::default()).await?;
             self.write_what_is_due(tell).await?;
         }
-        for mut keys in [Table::Keys, Table::Spent].map(|table| Scan::of(&[table], &[])) {
+        for mut keys in [Table::Keys, Table::Spent].map(|table| Scan::of(&[table], &[]).lenient()) {
             while let next = old.readable(&mut keys, Index::state_in).await?
                 && !next.is_empty()
             {
-                self.take_keys(next).await?;
+                self.take_keys(next, true).await?;
                 self.write_what_is_due(tell).await?;
             }
         }
         Ok(())
     }
 
-    async fn take_keys(&self, states: Vec<(Key, KeyState)>) -> Result<()> {
+    /// With `may_lack_shards`, a key is not settled unless all of its shards are known to be here.
+    pub(super) async fn take_keys(
+        &self,
+        states: Vec<(Key, KeyState)>,
+        may_lack_shards: bool,
+    ) -> Result<()> {
         let keys: Vec<Key> = states.iter().map(|(key, _)| key.clone()).collect();
         let named: Vec<_> = {
             let index = &self.state.borrow().index;
@@ -173,12 +171,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         self.recall(&Needs { keys: &keys, ..Needs::payloads(&named) }).await?;
         let index = &mut self.state.borrow_mut().index;
-        states.into_iter().for_each(|(key, state)| index.take_salvaged(&key, state));
+        states
+            .into_iter()
+            .for_each(|(key, state)| index.take_salvaged(&key, state, may_lack_shards));
         Ok(())
     }
 
     /// As checkpoints and merges do, without a manifest.
-    async fn write_what_is_due(self: &Rc<Self>, tell: &dyn Fn()) -> Result<()> {
+    pub(super) async fn write_what_is_due(self: &Rc<Self>, tell: &dyn Fn()) -> Result<()> {
         self.leave_a_turn().await;
         if self.state.borrow().index.wants_checkpoint() {
             self.write_changes().await?;
@@ -193,7 +193,29 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 }
 
-impl<S: Storage, T: AsyncFn()> Old<'_, S, T> {
+impl<'a, S: Storage, T: AsyncFn()> Old<'a, S, T> {
+    pub(super) fn new(reader: Reader<'a, S, T>, may_be_outdated: bool) -> Self {
+        reader.state.borrow_mut().index.tree.losses.make_final();
+        Self { reader, may_be_outdated }
+    }
+
+    /// Fails where a page that was passed over can be read by now.
+    pub(super) async fn check_still_lost(&self) -> Result<()> {
+        let lost = self.reader.state.borrow().lost_pages();
+        for page in lost {
+            match self.reader.read(&page).await {
+                Err(error) if error.class() == Class::Drive => {}
+                Err(error) => return Err(error),
+                Ok(_) => {
+                    return Err(Error::Unavailable {
+                        reason: "what it could not read, it can now",
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// What makes payloads stand where they do.
     async fn entries_of(&self, payloads: Vec<(PayloadId, Payload)>) -> Result<Vec<Entry>> {
         let entry_of = async |(payload, entry): &(PayloadId, Payload)| {
@@ -212,32 +234,25 @@ impl<S: Storage, T: AsyncFn()> Old<'_, S, T> {
         entries.into_iter().collect()
     }
 
-    /// The next few rows that can be read and make sense.
-    async fn readable<V>(&self, scan: &mut Scan, decode: Decode<V>) -> Result<Vec<V>> {
-        let mut found = Vec::new();
-        loop {
-            {
-                let mut state = self.reader.state.borrow_mut();
-                (state.damage, state.lost_page) = (None, None);
-            }
+    /// The next few rows of a lenient scan that make sense, and that no lost page may supersede. None at its end.
+    pub(super) async fn readable<V>(&self, scan: &mut Scan, decode: Decode<V>) -> Result<Vec<V>> {
+        let mut certain = Vec::new();
+        while certain.is_empty() && scan.rest().is_some() {
+            let mut found: Vec<(Subject, V)> = Vec::new();
             let mut visit = |index: &Index, row: Row<'_>| {
                 if found.len() == AT_ONCE {
                     return Ok(Step::Stop);
                 }
-                found.extend(decode(index, row).ok().flatten());
+                found.extend(decode(index, row).ok().flatten().map(|it| (row.subject.into(), it)));
                 Ok(Step::Next)
             };
-            let Err(error) = self.reader.walk(scan, &mut visit).await else { return Ok(found) };
-            let lost = self.reader.state.borrow_mut().lost_page.take().ok_or(error)?;
-            if let Some(leaves) = lost.piece.leaves_for(&lost)
-                && let Ok(leaves) = self.reader.read(&leaves).await
-                && let Some(guide) = lost.piece.guide_to(&leaves)
-            {
-                scan.lent.add(&lost.piece, guide);
-            } else {
-                scan.pass_over(&lost);
-                self.lost.borrow_mut().push(lost);
+            self.reader.walk(scan, &mut visit).await?;
+            for (subject, value) in found {
+                if scan.lost_until() < Some(&subject) || self.reader.knows(&subject).await? {
+                    certain.push(value);
+                }
             }
         }
+        Ok(certain)
     }
 }

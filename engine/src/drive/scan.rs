@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::{Drive, State};
-use crate::error::{Error, Result};
+use crate::error::{Class, Error, Result};
 use crate::format::Entry;
 use crate::index::list::{PAGE_ENTRIES_MAX, Walk};
 use crate::index::memory::Needs;
@@ -70,13 +70,24 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         after: Option<&Key>,
         count: usize,
     ) -> Result<Vec<Key>> {
-        let is_settled = self.state.borrow().index.counts.totals().unsettled == 0;
-        if selection == Selection::Unsettled && is_settled {
-            return Ok(Vec::new());
-        }
-        self.reader().next(&mut selection.after(after), count, key_of).await
+        let (keys, walked) = self.keys_until_failure(selection, after, count).await;
+        walked.map(|()| keys)
     }
 
+    async fn keys_until_failure(
+        &self,
+        selection: Selection,
+        after: Option<&Key>,
+        count: usize,
+    ) -> (Vec<Key>, Result<()>) {
+        let is_settled = self.state.borrow().index.counts.totals().unsettled == 0;
+        if selection == Selection::Unsettled && is_settled {
+            return (Vec::new(), Ok(()));
+        }
+        self.reader().next_until_failure(&mut selection.after(after), count, key_of).await
+    }
+
+    /// A page that reaches a lost page of the index ends before it and says that there is more. The next one fails.
     pub(super) async fn scan(
         self: &Rc<Self>,
         selection: Selection,
@@ -84,12 +95,19 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         limit: u32,
     ) -> Result<Reply> {
         let limit = page_limit(limit);
-        let (mut entries, mut wait_for) = (Vec::new(), 0);
+        let (mut entries, mut wait_for, mut read) = (Vec::new(), 0, Ok(()));
         while entries.len() < limit {
             let count = AT_ONCE.min(limit - entries.len());
-            let mut keys = self.keys_of(selection, after.as_ref(), count).await?;
-            self.recall(&Needs { digests: &keys, ..Needs::default() }).await?;
+            let mut keys;
+            (keys, read) = self.keys_until_failure(selection, after.as_ref(), count).await;
+            let recalled = self.recall(&Needs { digests: &keys, ..Needs::default() }).await;
             for key in &keys {
+                if recalled.is_err()
+                    && let Err(error) = self.recall(&Needs::digest(key)).await
+                {
+                    read = Err(error);
+                    break;
+                }
                 let (digest, mutation) = self.state.borrow().index.digest(key);
                 wait_for = mutation.max(wait_for);
                 // It may have been purged meanwhile.
@@ -101,14 +119,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                     has_shards: newest.has_shards,
                 }));
             }
-            if keys.len() < count {
+            if keys.len() < count || read.is_err() {
                 break;
             }
             after = keys.pop();
             self.leave_a_turn().await;
         }
+        if entries.is_empty() {
+            read.clone()?;
+        }
         self.durable(wait_for).await?;
-        let more = entries.len() == limit;
+        let more = entries.len() == limit || read.is_err();
         Ok(Reply::Scanned { entries, more })
     }
 
@@ -147,10 +168,17 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 payloads.truncate(count);
             }
             // Side by side, what would else be read one by one.
-            self.recall(&Needs::payloads(&payloads)).await?;
+            self.reader().try_recall(&Needs::payloads(&payloads)).await?;
             for payload in &payloads {
-                let is_relocated = sifted && self.is_relocated(*payload).await?;
-                self.recall_payload(*payload).await?;
+                let looked_up = async {
+                    let is_relocated = sifted && self.is_relocated(*payload).await?;
+                    self.recall_payload(*payload).await.map(|()| is_relocated)
+                };
+                let is_relocated = match looked_up.await {
+                    // Its row or its key is in a lost page. It is kept, and the others are still listed.
+                    Err(error) if error.class() == Class::Drive => continue,
+                    looked_up => looked_up?,
+                };
                 if is_relocated {
                     self.state.borrow_mut().index.note_relocated(*payload);
                     continue;
@@ -275,6 +303,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             payload_bytes: state.index.payload_bytes(),
             scrubbed_bytes: state.scrubbed_bytes(),
             unsound: state.scrub.unsound(),
+            unreadable_pages: state.index.tree.losses.count() as u64,
         }
     }
 }

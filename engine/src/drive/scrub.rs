@@ -24,6 +24,7 @@ use crate::checksum::{RUN_BLOCKS, checksum_block};
 use crate::error::{Error, Result};
 use crate::format::Stored;
 use crate::index::Place;
+use crate::index::memory::Needs;
 use crate::index::rows::{payload_name, payload_of};
 use crate::seam::{Moment, Runtime, Storage};
 use crate::tree::Table;
@@ -181,10 +182,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         loop {
             turns.one_more().await;
             let Some(payload) = self.next_payload().await? else { return Ok(None) };
-            self.recall_payload(payload).await?;
+            let is_known = self.reader().try_recall(&Needs::payload(&payload)).await?;
             let mut state = self.state.borrow_mut();
-            let Some(next) = state.to_verify(payload) else {
-                // It is gone, or known to be wrong.
+            let Some(next) = is_known.then(|| state.to_verify(payload)).flatten() else {
+                // It is gone, known to be wrong, or in a lost page.
                 state.go_on_with(behind(payload), 0);
                 continue;
             };
@@ -203,7 +204,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             }
             scrub.payload
         };
-        let mut scan = Scan::of(&[Table::Payloads], &payload_name(from)).leaping();
+        let mut scan = Scan::of(&[Table::Payloads], &payload_name(from)).leaping().lenient();
         let ahead = self.reader().next(&mut scan, AHEAD, payload_of).await?;
         let next = ahead.first().copied();
         self.state.borrow_mut().scrub.ahead = ahead.into();

@@ -75,11 +75,11 @@ impl Index {
     }
 
     /// Takes over a key of a damaged index, after all payloads: where a shard may have been lost, it is not settled.
-    pub fn take_salvaged(&mut self, key: &Key, mut state: KeyState) {
+    pub fn take_salvaged(&mut self, key: &Key, mut state: KeyState, may_lack_shards: bool) {
         let may_lack = |record: &Record| {
             record.form() == PayloadForm::Manifest || !self.has_shards(record, &Cell::new(0))
         };
-        if state.records().any(may_lack) {
+        if may_lack_shards && state.records().any(may_lack) {
             state.unsettle();
         }
         self.replay(key, state);

@@ -28,6 +28,11 @@ pub fn build(hashes: &[u64]) -> impl Iterator<Item = Page> + use<> {
     bodies.into_iter().map(|body| Page::of(&body))
 }
 
+/// A page that every subject passes. It is correct in place of any page of a filter.
+pub fn open_page() -> Page {
+    Page::of(&[u8::MAX; LINES * LINE_BYTES])
+}
+
 /// Where the bits of a subject stand.
 pub struct Probe {
     pub page: u32,

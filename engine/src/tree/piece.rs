@@ -57,6 +57,25 @@ impl Missing {
         self.piece.is_leaf(self.blocks.start)
     }
 
+    /// What may be used in its place, if it is a page of a filter.
+    pub fn open_filter(&self) -> Option<Pages> {
+        let block = self.blocks.start;
+        (block >= self.piece.guide_end).then(|| vec![(block, Rc::new(filter::open_page()))])
+    }
+
+    /// Pages by which a scan gets past this leaf or guide, as if they had no rows. They must never get into the cache.
+    pub(super) fn without_rows(&self) -> Pages {
+        let mut leaf = leaf::Writer::default();
+        leaf.push(Row { subject: &self.last, value: None, shadows: false }, usize::MAX);
+        let leaf = Rc::new(leaf.end());
+        if self.is_leaf() {
+            return vec![(self.blocks.start, leaf)];
+        }
+        let mut guide = leaf::Writer::default();
+        point_to(&mut guide, &self.last, 0, &leaf);
+        vec![(0, leaf), (self.blocks.start, Rc::new(guide.end()))]
+    }
+
     /// Its blocks, and some of the same kind behind them.
     pub fn with_following(&self) -> Range<u32> {
         let Range { start, end } = self.blocks;
@@ -82,6 +101,10 @@ impl Piece {
     }
     pub(super) fn has_guide(&self) -> bool {
         self.leaves_end < self.guide_end
+    }
+
+    pub(super) fn lacks_first_leaf(&self) -> bool {
+        self.cached.borrow().get(0).is_none()
     }
 
     /// The pages in `bytes`, which were read from `block` on, up to the first that is not whole.

@@ -45,6 +45,10 @@ pub struct Scan {
     within: Subject,
     /// `None`: it makes none.
     leaps: Option<Leaps>,
+    /// Whether it goes on past pages that cannot be read.
+    is_lenient: bool,
+    /// The last subject of the pages that it has passed so.
+    lost_until: Option<Subject>,
     pub at_once: usize,
     pub lent: Lent,
 }
@@ -71,7 +75,16 @@ impl Scan {
 
     fn new(over: Over, from: &[u8]) -> Self {
         let (from, within) = (Some(from.into()), Subject::new());
-        Self { over, from, within, leaps: None, at_once: ROWS_AT_ONCE, lent: Lent::default() }
+        Self {
+            over,
+            from,
+            within,
+            leaps: None,
+            is_lenient: false,
+            lost_until: None,
+            at_once: ROWS_AT_ONCE,
+            lent: Lent::default(),
+        }
     }
 
     #[must_use]
@@ -95,12 +108,30 @@ impl Scan {
         self.from.as_deref().map(Subject::from)
     }
 
-    /// Passes over all that a page may have said of its one table, whichever layer says it: older rows may be outdated.
-    pub fn pass_over(&mut self, lost: &Missing) {
-        let Over::Tables(tables) = &self.over else { unreachable!("a merge leaves out nothing") };
-        assert_eq!(tables.len(), 1, "it is known in which table the page was wanted");
-        assert!(self.leaps.is_none(), "nothing stands between its place and the page");
-        self.from = lost.last.strip_prefix(&[tables[0] as u8]).map(|name| behind(name).to_vec());
+    /// It goes on past pages that cannot be read. Within their ranges it misses rows, and may show outdated ones.
+    #[must_use]
+    pub fn lenient(self) -> Self {
+        Self { is_lenient: true, ..self }
+    }
+
+    /// Up to this subject, rows may have been missed or outdated.
+    pub fn lost_until(&self) -> Option<&[u8]> {
+        self.lost_until.as_deref()
+    }
+
+    /// A page that the scan asked for cannot be read. Returns whether the scan can go on.
+    pub fn do_without(&mut self, lost: &Missing) -> bool {
+        // The page may have been wanted for a leap only.
+        if self.leaps.take().is_some() {
+            return true;
+        }
+        // The cache comes before what is lent, and may have the leaf that a made-up guide points to.
+        if !self.is_lenient || !(lost.is_leaf() || lost.piece.lacks_first_leaf()) {
+            return false;
+        }
+        self.lent.add(&lost.piece, lost.without_rows());
+        self.lost_until = self.lost_until.take().max(Some(lost.last.clone()));
+        true
     }
 }
 
@@ -223,7 +254,10 @@ impl Front<'_> {
 impl Tree {
     /// Shows `visit` some rows more, and may show those that are gone. Says whether it has stopped, or seen all.
     pub fn go_on(&self, scan: &mut Scan, visit: &mut Visit<'_>) -> Result<bool, Lack> {
-        let (Over::Tables(tables), Some(from)) = (&scan.over, &mut scan.from) else {
+        // A range in which rows were missed must not be noted as a gap.
+        let (Over::Tables(tables), Some(from), None) =
+            (&scan.over, &mut scan.from, &scan.lost_until)
+        else {
             return self.show_rows(scan, visit);
         };
         let (mut gap, mut goes_on) = (Gap::at(tables, from), true);

@@ -243,7 +243,11 @@ fn a_rotten_page_is_written_anew_while_memory_has_the_index() {
             drive.verify_index().await.expect("nothing is wrong yet");
             (piece.start.0..piece.end().0).for_each(|at| device.rot(at, 100));
             assert_eq!(drive.verify_index().await.is_ok(), heals, "seed {seed}");
-            assert_eq!(drive.damaged().is_none(), heals, "seed {seed}");
+            assert_eq!(
+                (drive.damaged(), drive.unreadable_pages() == 0),
+                (None, heals),
+                "seed {seed}"
+            );
             if heals {
                 drive.verify_index().await.expect("it was written anew");
                 put_ok(&drive, "afterwards", all + 1).await;

@@ -8,6 +8,7 @@ mod crash;
 mod duties;
 mod faults;
 mod full;
+mod lost_pages;
 mod many;
 mod model;
 mod purge;

@@ -47,11 +47,6 @@ fn whichever_block_of_the_index_is_lost_the_rest_is_kept() {
     for block in extents.iter().flat_map(|extent| extent.start.0..extent.end().0) {
         let disk = filled(KEYS);
         disk.rot(block, 100);
-        opened(&disk, async |drive, _| {
-            assert!(drive.verify_index().await.is_err() && !drive.is_whole_by_now().await);
-            let reply = drive.handle(Request::Digest { key: key("any"), payload: false }).await;
-            assert!(matches!(reply, Reply::Failed(_)), "a damaged drive abstains: {reply:?}");
-        });
         salvage(&disk);
         kept.push(whole(&disk));
     }

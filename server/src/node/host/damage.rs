@@ -1,4 +1,5 @@
-//! A damaged drive: one that cannot read something of its journal or its index. It may have been read wrong, because
+//! A drive that is damaged as a whole: it cannot read its journal, its manifest, or an index page that opening it needs
+//! ([`super::index_repair`] has single pages). It may have been read wrong, because
 //! of a controller, a cable or a memory module that is well again. So it is read anew now and then, and is opened again
 //! once all of it is there.
 //!
@@ -17,6 +18,7 @@ use basalt_net::mailbox::Mailbox;
 
 use super::{Bay, Host};
 use crate::object::Store;
+use crate::object::repair::other_drives::OtherDrives;
 
 /// From the finding to the first time. Then twice as long each time, up to the most.
 const READ_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -63,20 +65,28 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 if host.runtime.now().since(since) >= patience
                     && drive.has_room_for_salvage().await
                     && host.can_be_spared(&store).await
-                    && host.retire(&drive, "it is damaged, and is being salvaged")
                 {
-                    host.to_salvage.set(Some(drive.id()));
-                    return;
+                    return host.retire_for_salvage(&drive);
                 }
                 rest = (2 * rest).min(READ_AGAIN_AFTER_MAX);
             }
         });
     }
 
+    /// Closes the drive. The watch salvages it at its next look.
+    pub(super) fn retire_for_salvage(&self, drive: &Rc<Drive<R, B::Storage>>) {
+        if self.retire(drive, "it is damaged, and is being salvaged") {
+            self.to_salvage.set(Some(drive.id()));
+        }
+    }
+
     /// Whether the set has everything without this place, which is missing.
     async fn can_be_spared<M: Mailbox>(&self, store: &Store<M, R>) -> bool {
         let muster = store.muster(self.set).await;
-        muster.missing == 1 && muster.spare > 0 && muster.deciding_without > 0
+        muster.missing == 1
+            && muster.spare > 0
+            && muster.deciding_without > 0
+            && OtherDrives::of(store, self.set, self.position).are_healthy().await
     }
 
     /// Salvages the drive that stands here, if it is the one that was closed for that. Says whether it did.

@@ -1,0 +1,388 @@
+//! Rebuilding the index of a drive that has lost pages of it. The drive is closed meanwhile, and keeps its id and its vote.
+//!
+//! A new index is written beside the old one, from every key and payload row that is still known and from the journal.
+//! All other tables and the counts follow from those. Keys that a lost page may have held come from the other drives
+//! ([`Peers`]). Shards whose rows are lost count as missing, and healing rebuilds them.
+//!
+//! Invariants:
+//! - A lost key is restored only under a map that is newer than any under which this drive has voted, and the drive
+//!   opens with that map. So every ballot that counted a lost promise or acceptance has ended, and the restored head
+//!   includes whatever such a ballot may have decided.
+//! - A shard is given up only where the other drives can rebuild it, and its page is still unreadable at the end.
+//! - Nothing that the old index knows of is overwritten before the new superblock is durable. A rebuild that fails or
+//!   is cut leaves the drive as it was.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+
+use super::opening::Loaded;
+use super::reading::Reader;
+use super::salvage::Old;
+use super::{CLOSE_POLL, Drive, State};
+use crate::acceptor::KeyState;
+use crate::error::{Error, Result};
+use crate::format::{Entry, FORMAT};
+use crate::generation::is_left_behind;
+use crate::index::counts::Counted;
+use crate::index::journaled::Journaled;
+use crate::index::memory::Needs;
+use crate::index::rows::payload_of;
+use crate::index::{Index, payloads_here};
+use crate::journal::Boundary;
+use crate::journal::replay::{Replayed, replay};
+use crate::record::Record;
+use crate::request::SetMap;
+use crate::seam::{Runtime, Storage};
+use crate::superblock::{self, Superblock};
+use crate::tree::Table;
+use crate::tree::scan::Scan;
+use crate::turns::{AT_ONCE, Turns};
+use crate::units::{BlockCount, Incarnation, Key, PayloadId, Slot};
+
+/// The keys behind `after`, up to and including `last`. `None` is no bound.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct KeyRange {
+    pub after: Option<Key>,
+    pub last: Option<Key>,
+}
+
+/// What the lost pages of an index may have held, beyond what can be recomputed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LostRanges {
+    pub keys: Vec<KeyRange>,
+    pub has_payloads: bool,
+}
+
+/// The other drives of the set, as a rebuild needs them.
+pub trait Peers {
+    /// A decided map. Every drive that answers [`Self::keys`] and [`Self::head`] has installed it.
+    fn map(&self) -> Option<SetMap>;
+    /// The first keys of `range` that a read quorum knows, and the rest of the range, if there is one.
+    fn keys(&self, range: &KeyRange) -> impl Future<Output = Result<(Vec<Key>, Option<KeyRange>)>>;
+    /// The highest decided slot of `key`. Slots that may have been chosen are decided first.
+    fn head(&self, key: &Key) -> impl Future<Output = Result<Option<(Slot, Record)>>>;
+    /// Whether this drive's shard of `payload` is dispensable. `data_shards` is known where a record names the payload.
+    fn can_do_without(
+        &self,
+        payload: PayloadId,
+        data_shards: Option<usize>,
+    ) -> impl Future<Output = bool>;
+    /// The buckets that are closed on any drive.
+    fn closed(&self) -> Vec<Incarnation>;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Rebuilt {
+    pub lost_pages: usize,
+    /// Keys that came from the other drives.
+    pub keys: u64,
+    /// Shards that healing has to rebuild.
+    pub shards: u64,
+}
+
+struct Rebuild<'a, R: Runtime, S: Storage, T, P> {
+    /// Holds the new index, and takes no requests.
+    drive: &'a Rc<Drive<R, S>>,
+    /// The last checkpoint, without the journal.
+    old: Old<'a, S, T>,
+    journaled: Journaled,
+    peers: &'a P,
+    rebuilt: Rebuilt,
+}
+
+impl<R: Runtime, S: Storage> Drive<R, S> {
+    /// What the pages that are known to be lost may have held.
+    pub fn lost_ranges(&self) -> LostRanges {
+        self.state.borrow().lost_ranges()
+    }
+
+    /// Rebuilds the index of the drive on `storage`, which nobody has open. Fails where its journal or its manifest
+    /// is damaged.
+    pub async fn rebuild_index(
+        runtime: R,
+        storage: S,
+        memory_bytes: u64,
+        peers: &impl Peers,
+    ) -> Result<Rebuilt> {
+        let found = superblock::open(&storage).await?.filter(|found| found.format == FORMAT);
+        let mut superblock =
+            found.ok_or(Error::Unavailable { reason: "it does not have the present format" })?;
+        let turn = async || runtime.sleep(Duration::ZERO).await;
+        let (entries, head) = read_journal(&storage, &superblock, turn).await?;
+        (superblock.root.journal_at, superblock.root.journal_sequence) = (head.at, head.sequence);
+        let old = Loaded::read(&storage, superblock.clone(), memory_bytes / 2, turn).await?;
+        let (is_at_end, old) = (old.head.sequence == head.sequence, old.state);
+        // Only a lost page of the counts is damage that a rebuild can do without.
+        let damage = old.borrow().damage.clone();
+        let is_of_page = |error| old.borrow().index.tree.losses.iter().any(|it| it.error == error);
+        if let Some(damage) = damage.filter(|damage| !is_of_page(damage.clone())) {
+            return Err(damage);
+        }
+        let journaled = Journaled::of(&old.borrow().index, entries).filter(|_| is_at_end);
+        let journaled = journaled.ok_or(Error::Corrupt { what: "journal", at: head.at })?;
+        let mut state = State::new(superblock, memory_bytes / 2);
+        // Nothing begins by itself.
+        state.closing = true;
+        let drive = Self::of(runtime.clone(), storage, Loaded { state: RefCell::new(state), head });
+        let reader = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
+        let rebuilt = Rebuilt::default();
+        let rebuild =
+            Rebuild { drive: &drive, old: Old::new(reader, false), journaled, peers, rebuilt };
+        let rebuilt = rebuild.run().await;
+        old.borrow_mut().forget_index(&runtime);
+        drive.fence(Error::Unavailable { reason: "the drive is closed" });
+        while !drive.is_quiet() {
+            runtime.sleep(CLOSE_POLL).await;
+        }
+        rebuilt
+    }
+}
+
+/// All entries behind the last checkpoint, and where the journal goes on.
+async fn read_journal<S: Storage>(
+    storage: &S,
+    superblock: &Superblock,
+    turn: impl AsyncFn(),
+) -> Result<(Vec<Entry>, Boundary)> {
+    let (root, region, mut entries) = (superblock.root, superblock.regions.journal, Vec::new());
+    let start = Boundary { at: root.journal_at, sequence: root.journal_sequence };
+    let keep = async |_, entry| {
+        entries.push(entry);
+        true
+    };
+    let Replayed { head, damage, gone, .. } =
+        replay(storage, superblock.owner(), region, start, &mut Turns::new(turn), keep).await;
+    let damage = damage.map(|at| Error::Corrupt { what: "journal", at });
+    gone.or(damage).map_or(Ok((entries, head)), Err)
+}
+
+impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
+    async fn run(mut self) -> Result<Rebuilt> {
+        self.drive.measure_capacity().await;
+        self.protect_old_data().await?;
+        self.take_buckets_and_map().await?;
+        self.take_payloads().await?;
+        self.take_keys().await?;
+        self.check_unnamed_payloads().await?;
+        let has_newer_map = self.take_newer_map();
+        for range in self.lost().keys {
+            if !has_newer_map {
+                return Err(Error::Unavailable { reason: "its set has not decided a newer map" });
+            }
+            self.restore(range).await?;
+        }
+        self.old.check_still_lost().await?;
+        self.drive.write_checkpoint(self.drive.id()).await?;
+        let lost_pages = self.old.reader.state.borrow().index.tree.losses.count();
+        Ok(Rebuilt { lost_pages, ..self.rebuilt })
+    }
+
+    fn lost(&self) -> LostRanges {
+        self.old.reader.state.borrow().lost_ranges()
+    }
+
+    fn has_lost_counts(&self) -> bool {
+        self.old.reader.state.borrow().damage.is_some()
+    }
+
+    /// Keeps the new index out of every segment in which the old one may have something.
+    async fn protect_old_data(&self) -> Result<()> {
+        self.drive.keep_clear_of(&self.old).await?;
+        let is_unknown = self.has_lost_counts() && self.lost().has_payloads;
+        let segments = &mut self.drive.state.borrow_mut().segments;
+        for entry in self.journaled.payloads.values() {
+            if let Entry::Placed { stored, .. } = entry {
+                stored.spans().try_for_each(|(at, bytes)| segments.take_over(at + bytes, bytes))?;
+            }
+        }
+        if is_unknown {
+            let starts: Vec<_> = segments.each().map(|(start, ..)| start).collect();
+            let mut ends = starts.iter().map(|start| start.plus(BlockCount(1)).offset_bytes());
+            ends.try_for_each(|end| segments.take_over(end, 1))?;
+        }
+        Ok(())
+    }
+
+    async fn take_buckets_and_map(&mut self) -> Result<()> {
+        let mut closed: Vec<_> = self.old.reader.state.borrow().index.counts.closed().collect();
+        if self.has_lost_counts() {
+            // A mark too many does no harm: the first write that meets it has the bucket opened again.
+            let mut counts = Scan::of(&[Table::Counts], &[]).lenient();
+            for counted in self.old.reader.next(&mut counts, usize::MAX, Counted::of).await? {
+                if let Counted::Closed(bucket) = counted {
+                    closed.push(bucket);
+                }
+            }
+            closed.extend(self.peers.closed());
+        }
+        let closed = closed.into_iter().map(|incarnation| Entry::BucketClosed { incarnation });
+        self.apply(closed.chain(self.journaled.others.iter().cloned()).collect()).await
+    }
+
+    async fn apply(&self, entries: Vec<Entry>) -> Result<()> {
+        self.drive.reader().replay(entries, Default::default()).await?;
+        self.drive.write_what_is_due(&|| {}).await
+    }
+
+    async fn take_payloads(&self) -> Result<()> {
+        let mut payloads = Scan::of(&[Table::Payloads], &[]).lenient();
+        while let next = self.old.readable(&mut payloads, Index::payload_in).await?
+            && !next.is_empty()
+        {
+            let entries = next.into_iter().filter_map(|(payload, row)| {
+                // The bytes of a payload that is not in a segment are in the journal.
+                let is_taken =
+                    row.stored().is_some() && !self.journaled.payloads.contains_key(&payload);
+                row.held.filter(|_| is_taken).map(|held| held.place.entry(payload, held.origin))
+            });
+            self.apply(entries.collect()).await?;
+        }
+        let journaled: Vec<&Entry> = self.journaled.payloads.values().collect();
+        for some in journaled.chunks(AT_ONCE) {
+            self.apply(some.iter().copied().cloned().collect()).await?;
+        }
+        Ok(())
+    }
+
+    async fn take_keys(&mut self) -> Result<()> {
+        for mut keys in [Table::Keys, Table::Spent].map(|table| Scan::of(&[table], &[]).lenient()) {
+            while let next = self.old.readable(&mut keys, Index::state_in).await?
+                && !next.is_empty()
+            {
+                let next = next.into_iter().filter_map(|(key, it)| self.journaled.update(key, it));
+                self.take(next.collect()).await?;
+            }
+        }
+        let journaled: Vec<_> = self.journaled.keys.clone().into_iter().collect();
+        for some in journaled.chunks(AT_ONCE) {
+            self.take(some.to_vec()).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds keys to the new index, which has all payloads already.
+    async fn take(&mut self, states: Vec<(Key, KeyState)>) -> Result<()> {
+        let may_lack_shards = self.lost().has_payloads;
+        if may_lack_shards {
+            let (set, position) = {
+                let superblock = &self.drive.state.borrow().superblock;
+                (superblock.set, superblock.position)
+            };
+            let records = states.iter().flat_map(|(_, state)| state.records());
+            let named = records.filter(|record| record.needs_payload()).flat_map(|record| {
+                let here = payloads_here(record, set, position);
+                let layouts = record.payloads().filter(move |it| here.contains(&it.payload));
+                layouts.map(|layout| (layout.payload, Some(usize::from(layout.data_shards))))
+            });
+            self.check_dispensable(named.collect()).await?;
+        }
+        self.drive.take_keys(states, may_lack_shards).await?;
+        self.drive.write_what_is_due(&|| {}).await
+    }
+
+    /// No record here names the parts of an object that has a manifest.
+    async fn check_unnamed_payloads(&mut self) -> Result<()> {
+        if !self.lost().has_payloads {
+            return Ok(());
+        }
+        for table in [Table::Orphans, Table::Relocated] {
+            let mut marks = Scan::of(&[table], &[]).lenient();
+            while let next = self.old.reader.next(&mut marks, AT_ONCE, payload_of).await?
+                && !next.is_empty()
+            {
+                self.check_dispensable(next.into_iter().map(|it| (it, None)).collect()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails where the row of one of `payloads` is lost, and the other drives cannot do without its shard.
+    async fn check_dispensable(&mut self, payloads: Vec<(PayloadId, Option<usize>)>) -> Result<()> {
+        let mut lost = Vec::new();
+        for (payload, data_shards) in payloads {
+            let needs = Needs::payload(&payload);
+            self.drive.recall(&needs).await?;
+            let is_here = self.drive.state.borrow().index.held(payload).is_some();
+            if is_here || self.journaled.payloads.contains_key(&payload) {
+                continue;
+            }
+            let was_absent = self.old.reader.try_recall(&needs).await?
+                && self.old.reader.state.borrow().index.held(payload).is_none();
+            lost.extend((!was_absent).then_some((payload, data_shards)));
+        }
+        let asked = lost.iter().map(|(payload, data)| self.peers.can_do_without(*payload, *data));
+        if let Some(at) = join_all(asked).await.iter().position(|is_dispensable| !is_dispensable) {
+            return Err(Error::PayloadMissing { payload: lost[at].0 });
+        }
+        self.rebuilt.shards += lost.len() as u64;
+        Ok(())
+    }
+
+    /// Returns whether the peers have a map that is newer than the drive's own. The drive has it from now on.
+    fn take_newer_map(&self) -> bool {
+        let superblock = &mut self.drive.state.borrow_mut().superblock;
+        let newer = self.peers.map().filter(|map| {
+            let member = map.drives.get(usize::from(superblock.position));
+            map.epoch > superblock.map.epoch
+                && member.is_some_and(|member| member.drive == superblock.drive)
+                && !is_left_behind(superblock.drive, superblock.map.generation, map)
+        });
+        newer.map(|map| superblock.map = map).is_some()
+    }
+
+    /// Takes the keys of `range` from the peers whose states are lost. They are not settled, so healing checks their shards.
+    async fn restore(&mut self, range: KeyRange) -> Result<()> {
+        let mut rest = Some(range);
+        while let Some(range) = rest {
+            let keys;
+            (keys, rest) = self.peers.keys(&range).await?;
+            for some in keys.chunks(AT_ONCE) {
+                let mut lost = Vec::new();
+                for key in some {
+                    lost.extend(self.is_lost(key).await?.then_some(key));
+                }
+                let heads = try_join_all(lost.iter().map(|key| self.peers.head(key))).await?;
+                let states = lost.into_iter().zip(heads).filter_map(|(key, head)| {
+                    let ((slot, record), mut state) = (head?, KeyState::default());
+                    state.learn(slot, &record).expect("an empty state refuses nothing");
+                    Some((key.clone(), state))
+                });
+                let states: Vec<_> = states.collect();
+                self.rebuilt.keys += states.len() as u64;
+                self.take(states).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the new index lacks `key`, and neither the journal nor the old index proves that it was absent.
+    async fn is_lost(&self, key: &Key) -> Result<bool> {
+        let needs = Needs::digest(key);
+        self.drive.recall(&needs).await?;
+        if self.drive.state.borrow().index.key(key).is_some()
+            || self.journaled.keys.contains_key(key)
+        {
+            return Ok(false);
+        }
+        let is_known = self.old.reader.try_recall(&needs).await?;
+        Ok(!is_known || self.old.reader.state.borrow().index.key(key).is_some())
+    }
+}
+
+impl State {
+    fn lost_ranges(&self) -> LostRanges {
+        let key = |name: Option<&[u8]>| Key::from_stored(Bytes::copy_from_slice(name?));
+        let losses = &self.index.tree.losses;
+        let of = |table| losses.iter().filter_map(move |lost| lost.names_in(table));
+        let ranges = of(Table::Keys).chain(of(Table::Spent));
+        let mut keys: Vec<_> =
+            ranges.map(|[after, last]| KeyRange { after: key(after), last: key(last) }).collect();
+        keys.sort();
+        keys.dedup();
+        LostRanges { keys, has_payloads: of(Table::Payloads).next().is_some() }
+    }
+}
