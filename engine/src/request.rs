@@ -527,4 +527,6 @@ pub struct DriveStatus {
     pub scrubbed_bytes: u64,
     /// Shards that the scrub found to be wrong since the drive was opened.
     pub unsound: u64,
+    /// Pages of the index that cannot be read. The drive fails the requests that need one, and serves all others.
+    pub unreadable_pages: u64,
 }

@@ -131,6 +131,7 @@ pub(super) struct Status {
     free_bytes: u64,
     keys: u64,
     unsettled: u64,
+    /// Whole blocks. The remainder is the number of unreadable index pages: older nodes take it for a few bytes more.
     journal_used_bytes: u64,
     payload_bytes: u64,
     scrubbed_bytes: u64,
@@ -417,6 +418,8 @@ impl Open for ArchivedOrphan {
     }
 }
 
+const BLOCK: u64 = basalt_engine::units::BLOCK_BYTES as u64;
+
 impl From<engine::DriveStatus> for Status {
     fn from(status: engine::DriveStatus) -> Self {
         Self {
@@ -426,7 +429,7 @@ impl From<engine::DriveStatus> for Status {
             free_bytes: status.free_bytes,
             keys: status.keys,
             unsettled: status.unsettled,
-            journal_used_bytes: status.journal_used_bytes,
+            journal_used_bytes: status.journal_used_bytes + status.unreadable_pages.min(BLOCK - 1),
             payload_bytes: status.payload_bytes,
             scrubbed_bytes: status.scrubbed_bytes,
             unsound: status.unsound,
@@ -444,7 +447,8 @@ impl Open for ArchivedStatus {
             free_bytes: self.free_bytes.to_native(),
             keys: self.keys.to_native(),
             unsettled: self.unsettled.to_native(),
-            journal_used_bytes: self.journal_used_bytes.to_native(),
+            journal_used_bytes: self.journal_used_bytes.to_native() / BLOCK * BLOCK,
+            unreadable_pages: self.journal_used_bytes.to_native() % BLOCK,
             payload_bytes: self.payload_bytes.to_native(),
             scrubbed_bytes: self.scrubbed_bytes.to_native(),
             unsound: self.unsound.to_native(),
