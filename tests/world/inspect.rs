@@ -125,6 +125,10 @@ pub async fn unrest(hosts: &Hosts, witness: &Rc<Witness>, uploads_end: bool) -> 
                 unrest.push(format!("set {} drive {} is damaged: {damage}", set.0, position.0));
                 continue;
             }
+            if drive.has_index_faults() {
+                unrest.push(format!("set {} drive {} has unreadable pages", set.0, position.0));
+                continue;
+            }
             maps.push(drive.map());
             let mut usages = BTreeMap::<Incarnation, Usage>::new();
             for key in keys(seen).await {

@@ -38,6 +38,8 @@ pub struct Judge {
     purged: BTreeMap<(SetIndex, Key), (Slot, Epoch)>,
     /// The steady generation in which each drive was asked last.
     generations: BTreeMap<DriveId, u32>,
+    /// The last epoch in which each drive was seen with unreadable pages, until it is seen without them in a later one.
+    damaged_in: BTreeMap<DriveId, Epoch>,
     /// Versions that are decided to be lost. None of them was acknowledged.
     pub lost: BTreeSet<VersionId>,
     acknowledged: BTreeSet<VersionId>,
@@ -67,6 +69,7 @@ pub struct Speaker {
     pub epoch: Epoch,
     pub generation: u32,
     pub voting: bool,
+    pub has_unreadable_pages: bool,
     /// Drives of the set.
     pub drives: usize,
 }
@@ -86,6 +89,7 @@ impl Speaker {
             epoch: map.epoch,
             generation: map.generation,
             voting,
+            has_unreadable_pages: drive.unreadable_pages() > 0,
             drives,
         })
     }
@@ -110,6 +114,7 @@ impl Judge {
     pub fn asks(&mut self, speaker: Speaker, request: &Request) -> Option<Asked> {
         let (set, drive) = (speaker.set, speaker.drive);
         self.note_purge(speaker, request);
+        self.note_rebuild(speaker);
         let (key, what) = match request {
             Request::Digest { key, .. } => (key, What::Other),
             Request::Prepare { key, slot, ballot, base, .. } => {
@@ -139,6 +144,17 @@ impl Judge {
         };
         let said = self.said.get(&(drive, key.clone())).cloned().unwrap_or_default();
         Some(Asked { drive, key: key.clone(), what, said })
+    }
+
+    /// A drive that has rebuilt its index may have forgotten promises, but only if it has a newer map since.
+    fn note_rebuild(&mut self, speaker: Speaker) {
+        let Speaker { drive, epoch, .. } = speaker;
+        if speaker.has_unreadable_pages {
+            self.damaged_in.insert(drive, epoch);
+        } else if self.damaged_in.get(&drive).is_some_and(|damaged| *damaged < epoch) {
+            self.damaged_in.remove(&drive);
+            self.excuse(drive);
+        }
     }
 
     /// Takes note of what a drive may forget, and sees that it does not come back.

@@ -152,7 +152,10 @@ pub(super) async fn come_to_rest(runtime: &SimRuntime, shared: &Rc<Shared>, mach
         let mut hopeless_now = BTreeSet::new();
         for ((set, position), (_, host)) in hosts.iter() {
             let hopeless = match host.drive() {
-                Some(drive) => drive.damaged().is_some() && passed >= EXCHANGE_DAMAGED_AFTER,
+                Some(drive) => {
+                    let is_damaged = drive.damaged().is_some() || drive.unreadable_pages() > 0;
+                    is_damaged && passed >= EXCHANGE_DAMAGED_AFTER
+                }
                 None => passed >= EXCHANGE_AFTER,
             };
             if hopeless {
