@@ -157,7 +157,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if self.state.borrow().superblock.veils.former.is_some() {
             // Entries that wait for their batch would stand behind the boundary.
             self.journal.durable(self.journal.last()).await?;
-            self.recall(&Needs { digests: &veiled_keys(), ..Needs::default() }).await?;
+            let read = self.recall(&Needs { digests: &veiled_keys(), ..Needs::default() }).await;
+            read.map_err(|error| self.state.borrow_mut().note_checkpoint_blocked(error))?;
             self.state.borrow_mut().index.veil_anew();
         }
         Ok(())

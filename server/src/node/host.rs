@@ -7,6 +7,7 @@
 //! A drive that was opened answers only after a check that it is not an old copy ([`rollback`]).
 
 mod damage;
+mod index_repair;
 mod joining;
 mod meter;
 mod rollback;
@@ -96,6 +97,7 @@ pub struct Host<B: Bay, R: Runtime> {
     rollback: RollbackCheck,
     /// Corrupt shards are being handed to healing.
     is_reporting: Cell<bool>,
+    index_repair: index_repair::IndexRepair,
     meter: Meter,
 }
 
@@ -134,6 +136,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             to_salvage: Cell::default(),
             rollback: RollbackCheck::default(),
             is_reporting: Cell::new(false),
+            index_repair: Default::default(),
             meter: Meter::default(),
         })
     }
@@ -301,6 +304,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         loop {
             self.runtime.sleep(LOOK_INTERVAL).await;
             self.report_corrupt_shards(&store);
+            self.repair_index(&store, patience).await;
             match self.drive() {
                 Some(drive) => self.watch_open(&drive, &store, patience, &silences).await,
                 None => {

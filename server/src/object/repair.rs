@@ -6,6 +6,7 @@ pub(super) mod differences;
 pub mod examine;
 pub(super) mod lost;
 pub mod membership;
+pub mod other_drives;
 pub(super) mod refill;
 pub mod schedule;
 pub mod settle;
