@@ -1,12 +1,16 @@
 //! A bit flips in another page of the index on each of several drives. Only the keys of those pages are affected, and
 //! the drives repair each other while clients go on.
 
+use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::Error;
 use basalt_engine::drive::inspect::Inspection;
+use basalt_engine::request::Reply;
 use basalt_engine::seam::{Clock, Spawn};
-use basalt_engine::units::SetIndex;
+use basalt_engine::units::{BlockIndex, DriveIndex, SetIndex};
 use basalt_tests::world::inspect::{unrest, verify_indexes};
+use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::story::{Setting, Story, tell};
 use futures_channel::oneshot;
 
@@ -102,6 +106,28 @@ fn roomy() -> Setting {
 #[test]
 fn two_of_four_drives_are_repaired_without_a_failed_request() {
     assert_eq!(repair(1, roomy(), &[10, 25]), (0, 0));
+}
+
+/// One unreadable page fails every request to its drive.
+struct WholeDrive;
+
+impl Tamper for WholeDrive {
+    fn reply(&self, host: &SimHost, _: DriveIndex, reply: Reply) -> Reply {
+        match host.drive().is_some_and(|drive| drive.unreadable_pages() > 0) {
+            true => Reply::Failed(Error::Corrupt { what: "a page", at: BlockIndex(0) }),
+            false => reply,
+        }
+    }
+}
+
+/// A canary for the test above.
+#[test]
+fn a_page_that_disables_its_whole_drive_is_noticed() {
+    let setting = Setting { tamper: Some(Rc::new(WholeDrive)), ..roomy() };
+    tell(1, setting, async |story: &Story| {
+        corrupt(story, &[10, 25]).await;
+        assert_ne!(load(story, 2 * SECOND).await, (0, 0));
+    });
 }
 
 #[test]

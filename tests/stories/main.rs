@@ -3,8 +3,8 @@
 
 mod away;
 mod busy;
-mod degraded;
 mod corrupt_index;
+mod degraded;
 mod lasting;
 mod late;
 mod many_versions;

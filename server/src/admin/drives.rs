@@ -34,7 +34,7 @@ pub(super) fn drive(
         // In the words that MinIO's clients know: they tell a healing drive by `healing`.
         "state": match state {
             DriveState::Voting | DriveState::Healing => "ok",
-            DriveState::Damaged => "corrupt",
+            DriveState::Damaged | DriveState::PartlyDamaged => "corrupt",
             DriveState::Joining | DriveState::Offline => "offline",
         },
         "condition": state.name(),

@@ -52,7 +52,9 @@ fn healthy(drives: usize) -> String {
 
 fn message(set: &SetState) -> String {
     let mut drives = format!("{} of {} drives online", set.online(), set.quorums.drives);
-    for state in [DriveState::Healing, DriveState::Joining, DriveState::Damaged] {
+    for state in
+        [DriveState::Healing, DriveState::PartlyDamaged, DriveState::Joining, DriveState::Damaged]
+    {
         match set.with(state).len() {
             0 => {}
             count if state.is_online() => drives += &format!(", {count} of them {}", state.name()),
@@ -61,7 +63,7 @@ fn message(set: &SetState) -> String {
     }
     match set.state() {
         State::Healthy => healthy(set.quorums.drives),
-        State::Degraded if set.voting() == set.quorums.drives => format!(
+        State::Degraded if set.with(DriveState::Voting).len() == set.quorums.drives => format!(
             "erasure set degraded: {drives}, objects are pending heal; reads and writes continue"
         ),
         State::Degraded => format!("erasure set degraded: {drives}; reads and writes continue"),

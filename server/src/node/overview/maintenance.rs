@@ -88,7 +88,8 @@ async fn check_set<M: Mailbox, R: Runtime>(
 
 /// The drives whose unsettled keys have to be checked before `stopping` go offline.
 fn drives_to_check(state: &SetState, stopping: DriveSet) -> Result<DriveSet, Obstacle> {
-    if !state.state_without(stopping).can_write() {
+    // A drive with unreadable index pages may lack any key.
+    if !state.state_without(stopping | state.with(DriveState::PartlyDamaged)).can_write() {
         return Err(Obstacle::Quorum(state.set));
     }
     match stopping.is_subset(state.with(DriveState::Offline)) {

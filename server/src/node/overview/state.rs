@@ -53,18 +53,20 @@ impl State {
 pub(crate) enum DriveState {
     /// It counts towards the read quorum and the write quorum.
     Voting,
+    /// It votes, but fails the requests that need an unreadable page of its index.
+    PartlyDamaged,
     /// It stores new writes and is being healed. It counts towards the write quorum only.
     Healing,
     /// It reports its status but serves no requests: its set has not admitted it yet.
     Joining,
-    /// It cannot read part of its index or journal, and counts towards no quorum.
+    /// It cannot read its manifest or journal, and counts towards no quorum.
     Damaged,
     Offline,
 }
 
 impl DriveState {
     pub(crate) fn is_online(self) -> bool {
-        matches!(self, Self::Voting | Self::Healing)
+        matches!(self, Self::Voting | Self::PartlyDamaged | Self::Healing)
     }
 
     pub(crate) fn name(self) -> &'static str {
@@ -72,7 +74,7 @@ impl DriveState {
             Self::Voting => "online",
             Self::Healing => "healing",
             Self::Joining => "joining",
-            Self::Damaged => "damaged",
+            Self::Damaged | Self::PartlyDamaged => "damaged",
             Self::Offline => "offline",
         }
     }
@@ -123,6 +125,7 @@ impl SetState {
             let voter = Member { drive: status.drive, voting: true };
             let votes = members[at] == voter && status.map.drives.get(at) == Some(&voter);
             states[at] = match serving.contains(*position) {
+                true if votes && status.unreadable_pages > 0 => DriveState::PartlyDamaged,
                 true if votes => DriveState::Voting,
                 true => DriveState::Healing,
                 false if failing.contains(*position) => DriveState::Damaged,
@@ -148,13 +151,14 @@ impl SetState {
 
     /// The state that the set would have with these drives offline.
     pub(crate) fn state_without(&self, stopped: DriveSet) -> State {
-        let voting = (self.with(DriveState::Voting) - stopped).len();
+        let voting = (self.voters() - stopped).len();
         let online = voting + (self.with(DriveState::Healing) - stopped).len();
+        let sound = (self.with(DriveState::Voting) - stopped).len();
         if voting < self.read_quorum() {
             State::Unavailable
         } else if online < self.write_quorum() {
             State::ReadOnly
-        } else if voting < self.quorums.drives || self.has_backlog {
+        } else if sound < self.quorums.drives || self.has_backlog {
             State::Degraded
         } else {
             State::Healthy
@@ -182,8 +186,12 @@ impl SetState {
         all.filter(|position| self.drive_state(*position) == state).collect()
     }
 
+    fn voters(&self) -> DriveSet {
+        self.with(DriveState::Voting) | self.with(DriveState::PartlyDamaged)
+    }
+
     pub(crate) fn voting(&self) -> usize {
-        self.with(DriveState::Voting).len()
+        self.voters().len()
     }
 
     pub(crate) fn healing(&self) -> usize {
@@ -215,6 +223,8 @@ mod tests {
             ("vvv-", State::Degraded),
             ("vvvh", State::Degraded),
             ("vvvd", State::Degraded),
+            ("vvpp", State::Degraded),
+            ("p", State::Degraded),
             ("vvvj", State::Degraded),
             ("vvh-", State::Degraded),
             ("vv--", State::ReadOnly),

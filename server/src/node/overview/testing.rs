@@ -38,6 +38,7 @@ pub(super) fn answers(
             payload_bytes: if blank.contains(position) { 150 } else { 600 },
             scrubbed_bytes: 120,
             unsound: 1,
+            unreadable_pages: 0,
         };
         (DriveIndex(*position), status)
     };
@@ -58,7 +59,7 @@ pub(crate) fn set(number: u16, drives: u8, answering: &[u8], blank: &[u8]) -> Se
     looked_at(number, &map, answers)
 }
 
-/// Set 0 with a letter for each drive: `v`oting, `h`ealing, `j`oining, `d`amaged, or `-` for offline.
+/// Set 0 with a letter for each drive: `v`oting, `h`ealing, `j`oining, `d`amaged, `p`artly damaged, or `-` for offline.
 pub(crate) fn drawn(drives: &str) -> SetState {
     let with = |letters: &str| -> Vec<u8> {
         (0..)
@@ -67,9 +68,12 @@ pub(crate) fn drawn(drives: &str) -> SetState {
             .map(|(at, _)| at)
             .collect()
     };
-    let (map, answers) = answers(0, drives.len() as u8, &with("vhjd"), &with("h"));
+    let (map, mut answers) = answers(0, drives.len() as u8, &with("vhjdp"), &with("h"));
+    for (position, status) in &mut answers.statuses {
+        status.unreadable_pages = with("p").contains(&position.0).into();
+    }
     let [serving, refusing, failing]: [DriveSet; 3] =
-        ["vh", "j", "d"].map(|letters| with(letters).into_iter().map(DriveIndex).collect());
+        ["vhp", "j", "d"].map(|letters| with(letters).into_iter().map(DriveIndex).collect());
     looked_at(0, &map, Answers { serving, refusing, failing, ..answers })
 }
 

@@ -120,6 +120,7 @@ impl<M: Mailbox, R: Runtime> Sweep<M, R> {
 
     async fn see_to(&self, receipt: &Receipt) -> Result<Need> {
         let (store, stub) = (&self.store, &receipt.stub);
+        store.require_current(store.place(&receipt.bucket, &receipt.key).set).await?;
         let mut need = store.need_of(receipt).await?;
         if matches!(need, Need::Open) && !store.is_ruled_to(&receipt.bucket, &stub.tier).await? {
             store.end_transition(receipt).await?;

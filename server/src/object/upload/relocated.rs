@@ -73,6 +73,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             objects.entry(object).or_default().entry(entry.payload).or_default().push(drive);
         }
         let mut released = Released { objects: objects.len(), next, ..Released::default() };
+        if !objects.is_empty() && self.require_current(set).await.is_err() {
+            return Released { is_put_off: true, ..released };
+        }
         let releasing = objects
             .into_iter()
             .map(|(object, payloads)| self.release_parts_of(set, object, payloads));
