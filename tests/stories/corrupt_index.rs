@@ -9,6 +9,8 @@ use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::request::Reply;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::{BlockIndex, DriveIndex, SetIndex};
+use basalt_engine::format::Extent;
+use basalt_engine::sim::SimDisk;
 use basalt_tests::world::inspect::{unrest, verify_indexes};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::story::{Setting, Story, tell};
@@ -22,9 +24,8 @@ fn name(number: usize) -> String {
     format!("object {number:04}")
 }
 
-/// Writes the objects, flips a bit on each of the first drives, and restarts. `at` says where in the longest piece of
-/// each index, in percent: keys come first in a piece, then payloads.
-async fn corrupt(story: &Story, at: &[u64]) {
+/// Writes the objects, and has every drive write its index.
+async fn fill(story: &Story) {
     for number in 0..OBJECTS {
         story.put(&name(number), BYTES).await.expect("all is well");
     }
@@ -35,11 +36,21 @@ async fn corrupt(story: &Story, at: &[u64]) {
         done.await.expect("the node lives").expect("the drive is well");
     }
     story.pass(SECOND).await;
+}
+
+async fn longest_piece(story: &Story, disk: &SimDisk) -> Extent {
+    let storage = disk.look(&story.world);
+    let extents = Inspection::read(&storage).await.expect("a drive").index_extents();
+    extents.into_iter().max_by_key(|extent| extent.length).expect("a piece")
+}
+
+/// Flips a bit on each of the first drives, and restarts. `at` says where in the longest piece of each index, in
+/// percent: keys come first in a piece, then payloads.
+async fn corrupt(story: &Story, at: &[u64]) {
+    fill(story).await;
     for (place, percent) in story.machine.places[0].iter().zip(at) {
         let disk = place.disk().expect("a drive");
-        let storage = disk.look(&story.world);
-        let extents = Inspection::read(&storage).await.expect("a drive").index_extents();
-        let piece = extents.into_iter().max_by_key(|extent| extent.length).expect("a piece");
+        let piece = longest_piece(story, &disk).await;
         disk.rot(piece.start.0 + piece.length.0 * percent / 100, 100);
     }
     story.restart().await;
@@ -155,4 +166,35 @@ fn a_single_drive_serves_all_keys_but_those_of_the_page() {
         assert_eq!(load(story, 60 * SECOND).await.1, 0);
         assert_eq!(unreadable_objects(story).await, unreadable);
     });
+}
+
+/// Flips a bit in the last leaf of the longest piece. It holds the counts, without which a drive cannot be opened.
+async fn corrupt_counts(story: &Story, disk: &SimDisk) {
+    let piece = longest_piece(story, disk).await;
+    for block in (piece.start.0..piece.end().0).rev() {
+        disk.rot(block, 100);
+        let storage = disk.look(&story.world);
+        if Inspection::read(&storage).await.expect("a drive").damage().is_some() {
+            return;
+        }
+        disk.rot(block, 100);
+    }
+    panic!("no page of the piece is needed to open the drive");
+}
+
+#[test]
+fn lost_counts_are_recomputed_on_all_drives_at_once() {
+    for (drives, parity) in [(1, 0), (4, 2)] {
+        tell(7, Setting { drives, parity, ..roomy() }, async |story: &Story| {
+            fill(story).await;
+            for place in &story.machine.places[0] {
+                corrupt_counts(story, &place.disk().expect("a drive")).await;
+            }
+            story.restart().await;
+            story.pass(10 * SECOND).await;
+            assert_eq!(partly_damaged(story), 0);
+            assert_eq!(load(story, SECOND).await, (0, 0));
+            assert_eq!(unreadable_objects(story).await, 0);
+        });
+    }
 }

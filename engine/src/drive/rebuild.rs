@@ -130,8 +130,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let drive = Self::of(runtime.clone(), storage, Loaded { state: RefCell::new(state), head });
         let reader = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
         let rebuilt = Rebuilt::default();
-        let rebuild =
-            Rebuild { drive: &drive, old: Old::new(reader, false), journaled, peers, rebuilt };
+        let rebuild = Rebuild { drive: &drive, old: Old::new(reader), journaled, peers, rebuilt };
         let rebuilt = rebuild.run().await;
         old.borrow_mut().forget_index(&runtime);
         drive.fence(Error::Unavailable { reason: "the drive is closed" });

@@ -40,7 +40,7 @@ pub struct Salvaged {
     pub of: u64,
 }
 
-pub(super) type Decode<V> = fn(&Index, Row<'_>) -> std::result::Result<Option<V>, MalformedEntry>;
+type Decode<V> = fn(&Index, Row<'_>) -> std::result::Result<Option<V>, MalformedEntry>;
 
 /// Payloads that are verified side by side.
 const SIDE_BY_SIDE: usize = 8;
@@ -50,6 +50,8 @@ pub(super) struct Old<'a, S, T> {
     pub(super) reader: Reader<'a, S, T>,
     /// Something was lacking when it was opened.
     may_be_outdated: bool,
+    /// Whether rows that make no sense are left out. Only a drive that loses its vote may do that.
+    skips_malformed: bool,
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
@@ -84,7 +86,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let drive = Self::of(runtime.clone(), storage, Loaded { state: RefCell::new(state), head });
         let may_be_outdated = old.borrow().damage.is_some();
         let reader = Reader { storage: &*drive.storage, state: &old, durable: 0, turn };
-        let old = Old::new(reader, may_be_outdated);
+        let old = Old { may_be_outdated, skips_malformed: true, ..Old::new(reader) };
         drive.measure_capacity().await;
         drive.keep_clear_of(&old).await?;
         let count = |state: &RefCell<State>| {
@@ -194,9 +196,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 }
 
 impl<'a, S: Storage, T: AsyncFn()> Old<'a, S, T> {
-    pub(super) fn new(reader: Reader<'a, S, T>, may_be_outdated: bool) -> Self {
+    pub(super) fn new(reader: Reader<'a, S, T>) -> Self {
         reader.state.borrow_mut().index.tree.losses.make_final();
-        Self { reader, may_be_outdated }
+        Self { reader, may_be_outdated: false, skips_malformed: false }
     }
 
     /// Fails where a page that was passed over can be read by now.
@@ -234,7 +236,7 @@ impl<'a, S: Storage, T: AsyncFn()> Old<'a, S, T> {
         entries.into_iter().collect()
     }
 
-    /// The next few rows of a lenient scan that make sense, and that no lost page may supersede. None at its end.
+    /// The next few rows of a lenient scan that no lost page may supersede. None at its end.
     pub(super) async fn readable<V>(&self, scan: &mut Scan, decode: Decode<V>) -> Result<Vec<V>> {
         let mut certain = Vec::new();
         while certain.is_empty() && scan.rest().is_some() {
@@ -243,7 +245,11 @@ impl<'a, S: Storage, T: AsyncFn()> Old<'a, S, T> {
                 if found.len() == AT_ONCE {
                     return Ok(Step::Stop);
                 }
-                found.extend(decode(index, row).ok().flatten().map(|it| (row.subject.into(), it)));
+                match decode(index, row) {
+                    Ok(value) => found.extend(value.map(|value| (row.subject.into(), value))),
+                    Err(_) if self.skips_malformed => {}
+                    Err(malformed) => return Err(malformed),
+                }
                 Ok(Step::Next)
             };
             self.reader.walk(scan, &mut visit).await?;

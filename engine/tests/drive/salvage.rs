@@ -1,7 +1,7 @@
 //! A damaged drive is made into a new one, which has what could be read and claims nothing else.
 
 use basalt_engine::drive::{Drive, Salvaged};
-use basalt_engine::request::{Reply, Request};
+use basalt_engine::request::Request;
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{DriveId, DriveIndex, OperationId, PayloadId};
 

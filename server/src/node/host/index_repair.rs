@@ -117,6 +117,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 drive = name,
                 set,
                 pages = drive.unreadable_pages(),
+                first_range = ?drive.lost_ranges().keys.first(),
                 %error,
                 "pages of the drive's index are unreadable: the drive fails requests for their keys until its index is \
                  rebuilt. Check the health of the device"
@@ -180,8 +181,8 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 set = self.set.0,
                 %error,
                 retry_s = delay.as_secs(),
-                "the drive's index cannot be rebuilt yet. If this lasts, bring the other drives of the set online, or \
-                 replace this drive"
+                "the drive's index cannot be rebuilt yet, and the rebuild is retried. Check that the drive has free \
+                 space, and that the other drives of its set are online and healthy"
             );
         }
     }
