@@ -22,6 +22,7 @@ pub mod inspect;
 mod opening;
 mod packing;
 mod pages;
+mod panics;
 mod payload;
 mod protocol;
 mod purge;
@@ -35,6 +36,7 @@ mod scan;
 mod scrub;
 mod set_aside;
 mod staging;
+mod truncation;
 mod verify;
 
 use std::cell::{Cell, RefCell};
@@ -125,6 +127,7 @@ pub(crate) struct State {
     claims: BTreeMap<Incarnation, OperationId>,
     scrub: Scrub,
     readers: Readers,
+    truncation: truncation::Truncation,
 }
 
 impl State {
@@ -201,7 +204,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Answers a request that [`Self::begin`] gave back.
-    pub async fn handle_later(self: &Rc<Self>, request: Request) -> Reply {
+    async fn handle_later_uncontained(self: &Rc<Self>, request: Request) -> Reply {
         if let Err(error) = self.check_fit_for(&request) {
             return Reply::Failed(error);
         }

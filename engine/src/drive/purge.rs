@@ -137,7 +137,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Has a drive that is not in use take over a map in which it does not vote. If it was left behind it forgets
     /// all keys first. Its shards stay, for the records that it will be taught.
-    pub async fn rejoin(self: &Rc<Self>, map: SetMap) -> Result<()> {
+    pub(super) async fn rejoin_uncontained(self: &Rc<Self>, map: SetMap) -> Result<()> {
         if let Some(damage) = self.damaged() {
             return Err(damage);
         }

@@ -64,7 +64,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Makes the drive on `storage`, which nobody has open, into drive `id`. Tells how far it is now and then, and
     /// asks in the end whether what was lost `can_be_spared` still.
-    pub async fn salvage(
+    pub(super) async fn salvage_uncontained(
         runtime: R,
         storage: S,
         id: DriveId,

@@ -126,7 +126,7 @@ struct Look<R: Runtime, S: Storage> {
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Verifies the next run or small shard. Fails where the drive itself does.
-    pub async fn scrub(self: &Rc<Self>, pace: Pace) -> Result<Scrubbed> {
+    pub(super) async fn scrub_uncontained(self: &Rc<Self>, pace: Pace) -> Result<Scrubbed> {
         self.check_open()?;
         let now = self.runtime.now();
         let began = match self.state.borrow().scrub.pass {
