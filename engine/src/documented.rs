@@ -161,6 +161,7 @@ fn the_superblock() {
             journal_sequence: 77,
         },
         scrub_at: 0x99,
+        files: Default::default(),
         map: map(),
     };
     let shown = check("superblock", &superblock.encode(1));

@@ -435,6 +435,9 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         if journal.check().is_err() {
             return;
         }
+        let unfinished = Unfinished::new(|| {
+            journal.fail(Error::Unavailable { reason: "writing the journal failed" });
+        });
         let quiet = {
             let ring = journal.ring.borrow();
             ring.waiting.is_empty() && !ring.writing && !ring.marked
@@ -445,6 +448,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
             journal.append(reservation, mutation, true);
         }
         journal.start_writing();
+        unfinished.done();
     }
 }
 

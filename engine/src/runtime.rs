@@ -150,6 +150,10 @@ impl Spawn for GlommioRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         tasks::spawn(&self.core, task);
     }
+
+    fn contains_panics(&self) -> bool {
+        true
+    }
 }
 
 /// xoshiro256++, seeded by the kernel: fast, and good for ids and jitter. Not for secrets.

@@ -56,6 +56,11 @@ pub trait Random {
 pub trait Spawn {
     /// Runs `task` on this core to its end. A panic in it is caught and reported by the backend.
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
+
+    /// Whether a panic in a drive's code only takes that drive offline. In a test it has to fail the test.
+    fn contains_panics(&self) -> bool {
+        false
+    }
 }
 
 pub trait Aside {
@@ -103,7 +108,7 @@ pub struct Geometry {
 pub trait Storage: 'static {
     fn geometry(&self) -> Geometry;
 
-    /// Fills `buffer` from the blocks at `at`. The content is undefined after an error.
+    /// Fills `buffer` from the blocks at `at`. The content is undefined after an error, and blocks behind the end are one.
     fn read(&self, at: BlockIndex, buffer: Buffer) -> impl Future<Output = (Buffer, Result<()>)>;
 
     /// Writes all of `buffer` to the blocks at `at`.

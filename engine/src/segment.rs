@@ -9,6 +9,8 @@
 //!   flight, no write into it failed, and what freed it is durable.
 //! - An extent lies within one segment. Segments that do not exist yet (`max` counts those that
 //!   growth can reach) are never handed out.
+//! - A truncated storage lacks segments in which something is live. They stay allocated, also after the storage has
+//!   grown back, until everything in them is released.
 
 use std::collections::BTreeSet;
 
@@ -33,6 +35,8 @@ const STREAMS: usize = 4;
 
 /// A segment behind whose last live byte less than this part of it is free is not filled up.
 const WORTH_FILLING: u64 = 16;
+/// An extent that lies more segments than this behind the end of the storage is corrupt: 256 TiB as a rule.
+const TRUNCATED_SEGMENTS_MAX: usize = 1 << 22;
 
 #[derive(Clone, Debug, Default)]
 struct Segment {
@@ -74,9 +78,13 @@ pub enum Room<T> {
 pub struct Segments {
     start: BlockIndex,
     length: BlockCount,
-    /// Segments that exist in the storage.
+    /// Segments that exist in the storage, and behind them those up to the last one that a truncation took.
     table: Vec<Segment>,
-    /// Segments that growth can reach, those in the table included.
+    /// How many exist in the storage.
+    existing: usize,
+    /// Segments that do not exist, and are allocated nevertheless.
+    truncated: BTreeSet<usize>,
+    /// Segments that growth can reach, those that exist included.
     max: usize,
     empty: BTreeSet<usize>,
     /// Closed segments with room behind their last live byte.
@@ -95,6 +103,8 @@ impl Segments {
             start,
             length,
             table: Vec::new(),
+            existing: 0,
+            truncated: BTreeSet::new(),
             max: 0,
             empty: BTreeSet::new(),
             partial: BTreeSet::new(),
@@ -109,26 +119,43 @@ impl Segments {
     pub fn set_capacity(&mut self, length: BlockCount, length_max: BlockCount) {
         let segments =
             |blocks: BlockCount| (blocks.0.saturating_sub(self.start.0) / self.length.0) as usize;
-        for index in self.table.len()..segments(length) {
-            self.table.push(Segment::default());
-            self.empty.insert(index);
+        for index in self.existing..segments(length) {
+            if index == self.table.len() {
+                self.table.push(Segment::default());
+            }
+            if !self.truncated.remove(&index) {
+                self.empty.insert(index);
+            }
         }
-        self.max = segments(length_max).max(self.table.len());
+        self.existing = self.existing.max(segments(length));
+        self.max = segments(length_max).max(self.existing);
     }
 
     /// Length of the storage with `count` more segments than now, within what growth can reach.
     pub fn grown_length(&self, count: usize) -> BlockCount {
-        let segments = (self.table.len() + count).min(self.max) as u64;
+        let segments = (self.existing + count).min(self.max) as u64;
         BlockCount(self.start.0 + segments * self.length.0)
+    }
+
+    /// The length that a storage needs to hold all segments.
+    pub fn end(&self) -> BlockCount {
+        BlockCount(self.start_of(self.table.len()).0)
     }
 
     /// Takes over what is live when a drive opens: `bytes` bytes of one segment, none of them behind byte `end` of
     /// the drive.
     pub fn take_over(&mut self, end: u64, bytes: u64) -> Result<()> {
         let at = BlockIndex(end.saturating_sub(1) / BLOCK_BYTES as u64);
-        let fits = |index: &usize| self.start_of(*index).offset_bytes() + bytes <= end;
-        let index = self.segment_of(at).filter(fits);
+        let fits = |index: &usize| {
+            *index < self.existing + TRUNCATED_SEGMENTS_MAX
+                && bytes <= end - self.start_of(*index).offset_bytes()
+        };
+        let index = self.number_of(at).filter(fits);
         let index = index.ok_or(Error::Corrupt { what: "extent of a payload or run", at })?;
+        if index >= self.existing {
+            self.table.resize_with(self.table.len().max(index + 1), Segment::default);
+            self.truncated.insert(index);
+        }
         let filled = at.0 + 1 - self.start_of(index).0;
         let segment = &mut self.table[index];
         segment.live_bytes += bytes;
@@ -208,7 +235,11 @@ impl Segments {
     /// `bytes` bytes of the segment that holds `at` are no longer live once mutation `freed_by` is
     /// durable.
     pub fn release(&mut self, at: BlockIndex, bytes: u64, freed_by: u64) {
-        let index = self.segment_of(at).expect("released bytes lie in a segment");
+        let index = match self.segment_of(at) {
+            // An empty shard keeps no segment, so a truncation may have taken the one that it names.
+            None if bytes == 0 => return,
+            index => index.expect("released bytes lie in a segment"),
+        };
         let segment = &mut self.table[index];
         assert!(segment.live_bytes >= bytes, "segment {index} has fewer live bytes");
         segment.live_bytes -= bytes;
@@ -222,10 +253,9 @@ impl Segments {
         self.release(extent.start, extent.length.bytes(), freed_by);
     }
 
-    /// A read of the segment that holds `at` begins.
-    pub fn pin(&mut self, at: BlockIndex) {
-        let index = self.segment_of(at).expect("a pinned block lies in a segment");
-        self.table[index].pins += 1;
+    /// A read of the segment that holds `at` begins. Returns false, and pins nothing, if no segment does.
+    pub fn pin(&mut self, at: BlockIndex) -> bool {
+        self.segment_of(at).map(|index| self.table[index].pins += 1).is_some()
     }
     pub fn unpin(&mut self, at: BlockIndex) {
         let index = self.segment_of(at).expect("a pinned block lies in a segment");
@@ -278,7 +308,7 @@ impl Segments {
 
     /// Segments that nothing uses, those that growth can reach included.
     pub fn empty_count(&self) -> usize {
-        self.empty_here() + (self.max - self.table.len())
+        self.empty_here() + (self.max - self.existing) - self.truncated.range(..self.max).count()
     }
     /// Empty segments that exist.
     pub fn empty_here(&self) -> usize {
@@ -286,10 +316,10 @@ impl Segments {
     }
     /// Segments that exist.
     pub fn count(&self) -> usize {
-        self.table.len()
+        self.existing
     }
     pub fn can_grow(&self) -> bool {
-        self.table.len() < self.max
+        self.existing < self.max
     }
     pub fn segment_length(&self) -> BlockCount {
         self.length
@@ -325,8 +355,10 @@ impl Segments {
             segment.open = false;
             self.open = self.open.map(|open| open.filter(|open| *open != index));
             partial.remove(&index);
-            empty.insert(index);
-            self.emptied.insert(index);
+            if !self.truncated.remove(&index) {
+                empty.insert(index);
+                self.emptied.insert(index);
+            }
             false
         });
     }
@@ -389,7 +421,7 @@ impl Segments {
     fn note_partial(&mut self, index: usize) {
         let segment = &self.table[index];
         let room = self.length.0 - segment.filled;
-        let worth = room >= self.length.0.div_ceil(WORTH_FILLING);
+        let worth = index < self.existing && room >= self.length.0.div_ceil(WORTH_FILLING);
         if segment.live_bytes > 0 && !segment.open && !segment.spoiled && !segment.draining && worth
         {
             self.partial.insert(index);
@@ -401,8 +433,11 @@ impl Segments {
     }
 
     fn segment_of(&self, at: BlockIndex) -> Option<usize> {
-        let index = (at.0.checked_sub(self.start.0)? / self.length.0) as usize;
-        (index < self.table.len()).then_some(index)
+        self.number_of(at).filter(|index| *index < self.table.len())
+    }
+
+    fn number_of(&self, at: BlockIndex) -> Option<usize> {
+        Some((at.0.checked_sub(self.start.0)? / self.length.0) as usize)
     }
 }
 
@@ -485,8 +520,26 @@ mod tests {
         assert_eq!(first.empty_here(), 1);
         let next = here(first.allocate(Stream::Packed, BlockCount(1), NO_RESERVE, 0));
         assert_eq!(next.start.0, 101);
-        for wrong in [&[(byte(699), byte(2))], &[(byte(99), 1)], &[(byte(1900), 1)]] {
+        for wrong in [&[(byte(699), byte(2))], &[(byte(99), 1)], &[(byte(1 << 40), 1)]] {
             assert!(rebuild(&mut segments(3, 3), wrong).is_err(), "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn a_truncated_segment_is_used_only_once_it_exists_and_is_released() {
+        let byte = |block: u64| block * BLOCK_BYTES as u64;
+        let mut segments = segments(0, 3);
+        rebuild(&mut segments, &[(byte(100), byte(1)), (byte(1300), byte(1))]).expect("sound");
+        assert_eq!((segments.end(), segments.empty_count()), (BlockCount(1900), 1));
+        let next = |segments: &mut Segments| {
+            segments.allocate(Stream::Index, BlockCount(600), NO_RESERVE, 0)
+        };
+        segments.release(BlockIndex(1300), byte(1), 0);
+        assert_eq!(next(&mut segments), Ok(Room::Grow));
+        segments.set_capacity(BlockCount(1900), BlockCount(1900));
+        assert_eq!([(); 2].map(|()| here(next(&mut segments)).start.0), [700, 1300]);
+        assert_eq!(next(&mut segments), Ok(Room::Full));
+        segments.release(BlockIndex(100), byte(1), 0);
+        assert_eq!(here(next(&mut segments)).start.0, 100);
     }
 }

@@ -6,7 +6,7 @@
 //! repairs what a cut update or rot left behind. Byte by byte in `docs/format.md`.
 
 use crate::buffer::Buffer;
-use crate::checksum::crc64;
+use crate::checksum::{RUN_BLOCKS, crc64, extent_blocks};
 use crate::error::{Error, Result};
 use crate::format::{
     Extent, FORMAT, FORMER_FORMAT, Fields, FrameOwner, Span, Stored, map_bytes, put_map,
@@ -33,10 +33,15 @@ const LENGTH: usize = MAP_AT + map_bytes(SET_DRIVES_MAX);
 const GENERATION_AT: usize = LENGTH.next_multiple_of(4);
 /// The present one and the former one; zeros where there is none.
 const VEILS_AT: [usize; 2] = [GENERATION_AT + 4, GENERATION_AT + 4 + VEIL_BYTES];
+/// Of [`Files`]. Releases that do not know these fields ignore them, and write zeros.
+const LENGTH_AT: usize = 1024;
+const TRUNCATED_AT: usize = LENGTH_AT + 8;
+/// No block number or length reaches this, so that none overflows as a number of bytes.
+const BLOCKS_MAX: u64 = 1 << 50;
 const CRC_AT: usize = BLOCK_BYTES - 8;
 const FORMING: u8 = 1;
 
-const _: () = assert!(VEILS_AT[1] + VEIL_BYTES <= CRC_AT);
+const _: () = assert!(VEILS_AT[1] + VEIL_BYTES <= LENGTH_AT);
 const _: () = assert!(COPIES[3].0 < REGION_END.0);
 
 /// Where the regions of a drive stand; fixed when it is formatted.
@@ -57,8 +62,33 @@ impl Regions {
 
     /// Whether something can stand there.
     pub fn have(&self, stored: &Stored) -> bool {
-        stored.spans().all(|span| self.segment_of(span).is_some())
+        stored.spans().all(|span| self.segment_of(span).is_some()) && holds_its_runs(stored)
     }
+
+    fn are_valid(&self) -> bool {
+        self.journal.start >= REGION_END
+            && (self.journal.end().0..BLOCKS_MAX).contains(&self.segments_start.0)
+            && (1..BLOCKS_MAX).contains(&self.segment_length.0)
+    }
+}
+
+/// Whether the extents of a shard are as long as its runs, and are cut only between runs.
+fn holds_its_runs(stored: &Stored) -> bool {
+    let Stored::Runs { data_blocks, extents } = stored else { return true };
+    let Some((_, before_last)) = extents.split_last() else { return false };
+    let blocks = extents.iter().try_fold(0u64, |sum, extent| sum.checked_add(extent.length.0));
+    *data_blocks < BLOCKS_MAX
+        && blocks == Some(extent_blocks(BlockCount(*data_blocks)).0)
+        && before_last.iter().all(|extent| extent.length.0.is_multiple_of(RUN_BLOCKS + 1))
+}
+
+/// What a drive records of its data files, or of its device.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Files {
+    /// Length of the storage at the last checkpoint; 0 where it is not recorded.
+    pub length: BlockCount,
+    /// The storage was found to end here, and not all that it lost is healed yet.
+    pub truncated_at: Option<BlockIndex>,
 }
 
 /// Where a drive's durable state begins.
@@ -111,12 +141,18 @@ pub struct Superblock {
     pub root: Root,
     /// Where the scrub goes on: the upper half of a payload's id.
     pub scrub_at: u64,
+    pub files: Files,
     pub map: SetMap,
 }
 
 impl Superblock {
     pub fn owner(&self) -> FrameOwner {
         FrameOwner { drive: self.drive, salt: self.salt }
+    }
+
+    /// Whether `map` has the drive's position.
+    pub(crate) fn has_place_in(&self, map: &SetMap) -> bool {
+        usize::from(self.position) < map.drives.len()
     }
 
     pub(crate) fn encode(&self, copy: usize) -> Buffer {
@@ -156,6 +192,8 @@ impl Superblock {
         for (at, veil) in VEILS_AT.into_iter().zip([self.veils.present, self.veils.former]) {
             put(at, &veil.map_or([0; VEIL_BYTES], |veil| veil.0));
         }
+        put(LENGTH_AT, &self.files.length.0.to_le_bytes());
+        put(TRUNCATED_AT, &self.files.truncated_at.map_or(0, |at| at.0).to_le_bytes());
         let crc = crc64(&buffer[..CRC_AT]);
         buffer[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
         buffer
@@ -205,6 +243,10 @@ impl Superblock {
             life: read_u64(block, 112),
             root: Root { manifest, journal_at, journal_sequence: read_u64(block, 160) },
             scrub_at: read_u64(block, 168),
+            files: Files {
+                length: BlockCount(read_u64(block, LENGTH_AT)),
+                truncated_at: Some(BlockIndex(read_u64(block, TRUNCATED_AT))).filter(|at| at.0 > 0),
+            },
             map: SetMap {
                 generation: read_u32(block, GENERATION_AT),
                 ..Fields::of(&block[MAP_AT..LENGTH]).map().ok()?
@@ -212,7 +254,9 @@ impl Superblock {
         };
         let in_journal = journal_at >= journal.start && journal_at <= journal.end();
         let has_its_veil = present.is_some() == (superblock.format == FORMAT);
-        (segment_length.0 > 0 && in_journal && has_its_veil).then_some(superblock)
+        let has_valid_lengths =
+            superblock.regions.are_valid() && superblock.files.length.0 < BLOCKS_MAX;
+        (has_valid_lengths && in_journal && has_its_veil).then_some(superblock)
     }
 }
 
@@ -314,6 +358,10 @@ pub async fn open<S: Storage>(storage: &S) -> Result<Option<Superblock>> {
     storage.flush().await?;
     let copies = Copies::read(storage).await?;
     match copies.chosen() {
+        Some(_) if storage.geometry().length.0 < REGION_END.0 => {
+            let at = BlockIndex(storage.geometry().length.0);
+            Err(Error::Corrupt { what: "truncated superblock", at })
+        }
         Some(chosen) => {
             repair(storage, &copies, chosen).await?;
             Ok(Some(chosen.clone()))
@@ -357,6 +405,7 @@ mod tests {
                 journal_sequence: 9,
             },
             scrub_at: 10,
+            files: Files { length: BlockCount(640), truncated_at: Some(BlockIndex(400)) },
             map: SetMap {
                 epoch: Epoch(10),
                 generation: 11,
@@ -388,6 +437,20 @@ mod tests {
         assert_eq!(block[64..72], [3, 0, 4, 0, 2, 0, 11, 0]);
         let unknown = Superblock { sets: SetCount::default(), ..sample(1) };
         assert_eq!(unknown.encode(0)[67..72], [0; 5]);
+    }
+
+    #[test]
+    fn a_shard_whose_extents_do_not_hold_its_runs_stands_nowhere() {
+        let regions = Regions { segment_length: BlockCount(1024), ..sample(1).regions };
+        let have = |data_blocks, lengths: &[u64]| {
+            let extent =
+                |length: &u64| Extent { start: BlockIndex(320), length: BlockCount(*length) };
+            regions
+                .have(&Stored::Runs { data_blocks, extents: lengths.iter().map(extent).collect() })
+        };
+        assert!(have(300, &[302]) && have(300, &[257, 45]));
+        assert!(!have(300, &[301]) && !have(300, &[200, 102]) && !have(300, &[]));
+        assert!(!have(u64::MAX, &[302]));
     }
 
     #[test]

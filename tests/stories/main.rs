@@ -12,6 +12,7 @@ mod overtaken;
 mod purge;
 mod restarts;
 mod set_aside;
+mod truncated;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

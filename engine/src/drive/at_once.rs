@@ -46,7 +46,7 @@ impl Pending {
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Does as much of a request as needs no waiting.
-    pub fn begin(self: &Rc<Self>, request: Request) -> Begun {
+    pub(super) fn begin_uncontained(self: &Rc<Self>, request: Request) -> Begun {
         if self.check_sound().is_err() {
             return Begun::Later(request);
         }
@@ -85,7 +85,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Waits until what was done is durable, and answers.
-    pub async fn finish(self: &Rc<Self>, pending: Pending) -> Reply {
+    pub(super) async fn finish_uncontained(self: &Rc<Self>, pending: Pending) -> Reply {
         if let Err(error) = self.durable(pending.wait_for).await {
             return Reply::Failed(error);
         }
@@ -119,7 +119,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let request = self.without_doubt(request).await?;
         let room = self.reserve(&needs_of(&request), |state| state.bound_of(&request)).await?;
         let pending = self.do_in(room, request);
-        Ok(self.finish(pending).await)
+        Ok(self.finish_uncontained(pending).await)
     }
 
     /// Has a record taken for settled only if all payloads are here that the request lists: they need not be in memory

@@ -105,7 +105,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return;
         }
         let (runtime, drive) = (self.runtime.clone(), Rc::downgrade(self));
-        self.runtime.spawn(async move {
+        self.spawn_contained(async move {
             runtime.sleep(TIDY_AFTER).await;
             let Some(drive) = drive.upgrade() else { return };
             drive.will_tidy.set(false);
@@ -138,6 +138,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.flush().await?;
         superblock.sequence += 1;
         superblock.veils = self.next_veils(superblock.format);
+        superblock.files.length = self.storage.geometry().length;
+        superblock.files.truncated_at = self.state.borrow_mut().truncated_at();
         superblock.root =
             Root { manifest, journal_at: boundary.at, journal_sequence: boundary.sequence };
         let switching = async {
@@ -266,6 +268,7 @@ impl State {
         self.superblock.sequence = written.sequence;
         self.superblock.root = written.root;
         self.superblock.veils = written.veils;
+        self.superblock.files = written.files;
         self.index.veiling.switch_to(written.veils);
     }
 

@@ -7,9 +7,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::former::Former;
+use super::panics::contained;
 use super::readers::Readers;
 use super::reading::Reader;
 use super::scrub::Scrub;
+use super::truncation::{Truncation, restore_length};
 use super::{Attempts, Drive, State};
 use crate::buffer::Buffer;
 use crate::checkpoint::former::Manifest;
@@ -25,13 +27,15 @@ use crate::progress::Progress;
 use crate::request::SetMap;
 use crate::seam::{Runtime, Storage, WriteSync};
 use crate::segment::Segments;
-use crate::superblock::{self, ManifestPlace, REGION_END, Regions, Root, SetCount, Superblock};
+use crate::superblock::{
+    self, Files, ManifestPlace, REGION_END, Regions, Root, SetCount, Superblock,
+};
 use crate::superseded::Superseded;
 use crate::tree::run::Runs;
 use crate::tree::scan::{Scan, Step};
 use crate::tree::{Table, Tree};
 use crate::turns::Turns;
-use crate::units::{BlockCount, DeploymentId, DriveId, SetIndex};
+use crate::units::{BlockCount, BlockIndex, DeploymentId, DriveId, SetIndex};
 use crate::veil::Veils;
 
 /// Journal of a drive that is large enough for it.
@@ -85,6 +89,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             life: 0,
             root: Root { manifest: None, journal_at: regions.journal.start, journal_sequence: 1 },
             scrub_at: 0,
+            files: Files::default(),
             map: format.map.clone(),
         };
         superblock::write(storage, &superblock).await
@@ -103,9 +108,22 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         sets: SetCount,
         memory_bytes: u64,
     ) -> Result<Rc<Self>> {
+        let opening = Self::open_uncontained(runtime.clone(), storage, sets, memory_bytes);
+        contained(&runtime, Box::pin(opening)).await
+    }
+
+    async fn open_uncontained(
+        runtime: R,
+        storage: S,
+        sets: SetCount,
+        memory_bytes: u64,
+    ) -> Result<Rc<Self>> {
         let found = superblock::open(&storage)
             .await?
             .ok_or(Error::Unavailable { reason: "it is not formatted" })?;
+        if !found.has_place_in(&found.map) {
+            return Err(Error::Corrupt { what: "superblock", at: BlockIndex(0) });
+        }
         let mut superblock = found.clone();
         if found.sets.formed < sets.formed {
             superblock.sets = sets;
@@ -120,10 +138,18 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         let installed = superblock.map.clone();
         let turn = async || runtime.sleep(Duration::ZERO).await;
-        let loaded = Loaded::read(&storage, superblock, memory_bytes, turn).await?;
+        restore_length(&storage, &mut superblock, found.files.length).await?;
+        let mut loaded = Loaded::read(&storage, superblock.clone(), memory_bytes, turn).await?;
+        // The storage may have grown since the last checkpoint, and earlier releases record no length.
+        let needed = loaded.state.get_mut().segments.end();
+        if needed > found.files.length && restore_length(&storage, &mut superblock, needed).await? {
+            loaded.state.get_mut().forget_index(&runtime);
+            loaded = Loaded::read(&storage, superblock, memory_bytes, turn).await?;
+        }
         let drive = Self::of(runtime, storage, loaded);
         drive.installed.replace(installed);
         drive.begin_life().await?;
+        drive.check_truncated();
         Ok(drive)
     }
 
@@ -158,6 +184,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     /// Whether what a damaged drive lacked can be read by now.
     pub async fn is_whole_by_now(self: &Rc<Self>) -> bool {
+        self.contain(self.reads_whole(), |_| false).await
+    }
+
+    async fn reads_whole(self: &Rc<Self>) -> bool {
         assert!(self.damaged().is_some(), "a sound drive goes on writing");
         let lost_page = self.state.borrow().lost_page.clone();
         if let Some(page) = lost_page {
@@ -240,6 +270,11 @@ impl Loaded {
             Some(place) => reader.read_checkpoint(place).await,
             None => Ok(()),
         })?;
+        let (end, journal) = (storage.geometry().length, state.borrow().superblock.regions.journal);
+        if end.0 < journal.end().0 {
+            reader
+                .note(Err(Error::Corrupt { what: "truncated journal", at: BlockIndex(end.0) }))?;
+        }
         let head = reader.read_journal().await?;
         let rebuilt = state.borrow_mut().rebuild_segments(storage.geometry().length);
         reader.note(rebuilt)?;
@@ -347,6 +382,7 @@ impl State {
             scrub: Scrub::resume(superblock.scrub_at),
             claims: BTreeMap::new(),
             readers: Readers::default(),
+            truncation: Truncation::default(),
             superblock,
         }
     }
@@ -355,6 +391,7 @@ impl State {
     pub(super) fn replay(&mut self, entry: Entry) -> bool {
         match &entry {
             Entry::Start { life } => self.superblock.life = self.superblock.life.max(*life),
+            Entry::Map(map) if !self.superblock.has_place_in(map) => return false,
             Entry::Map(map) if map.epoch >= self.superblock.map.epoch => {
                 self.superblock.map = map.clone();
             }

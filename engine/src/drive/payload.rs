@@ -24,12 +24,16 @@ const READ_GAP_BLOCKS: u64 = 16;
 /// Keeps a segment from being reused while it is read.
 pub(super) struct Pin<R: Runtime, S: Storage> {
     drive: Rc<Drive<R, S>>,
-    at: BlockIndex,
+    /// `None`: the block lies in no segment, and reading it fails.
+    at: Option<BlockIndex>,
 }
 
 impl<R: Runtime, S: Storage> Drop for Pin<R, S> {
     fn drop(&mut self) {
-        self.drive.state.borrow_mut().segments.unpin(self.at);
+        // A second panic would abort the process. After the first the drive is fenced and reuses nothing.
+        if let Some(at) = self.at.filter(|_| !std::thread::panicking()) {
+            self.drive.state.borrow_mut().segments.unpin(at);
+        }
     }
 }
 
@@ -254,8 +258,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     pub(super) fn pin(self: &Rc<Self>, state: &mut State, at: BlockIndex) -> Pin<R, S> {
-        state.segments.pin(at);
-        Pin { drive: Rc::clone(self), at }
+        Pin { drive: Rc::clone(self), at: state.segments.pin(at).then_some(at) }
     }
 }
 

@@ -105,7 +105,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// What failed a moment ago may have passed: nobody should have to be refused to find that out.
     fn measure_later(self: &Rc<Self>) {
         let (runtime, drive) = (self.runtime.clone(), Rc::downgrade(self));
-        self.runtime.spawn(async move {
+        self.spawn_contained(async move {
             runtime.sleep(RETRY).await;
             if let Some(drive) = drive.upgrade() {
                 drive.measure_capacity().await;
@@ -119,7 +119,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         if self.may_measure_again() {
             self.measured_at.set(self.runtime.now());
             let drive = Rc::clone(self);
-            self.runtime.spawn(async move { drive.measure_capacity().await });
+            self.spawn_contained(async move { drive.measure_capacity().await });
         }
     }
 

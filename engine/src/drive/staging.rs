@@ -157,10 +157,18 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let done = Rc::new(Progress::default());
         let told = Rc::clone(&done);
         self.runtime.spawn(async move {
-            let result = drive.storage.write(at, buffer, WriteSync::Cached).await;
-            let now = drive.runtime.now();
-            drive.state.borrow_mut().write_over(payload, number, at, &result, now);
-            over.advance(over.reached() + 1);
+            let write = async {
+                let result = drive.storage.write(at, buffer, WriteSync::Cached).await;
+                let now = drive.runtime.now();
+                drive.state.borrow_mut().write_over(payload, number, at, &result, now);
+                over.advance(over.reached() + 1);
+                result
+            };
+            let panicked = |error: Error| {
+                over.fail(error.clone());
+                Err(error)
+            };
+            let result = drive.contain(write, panicked).await;
             match result {
                 Ok(()) => told.advance(1),
                 Err(error) => told.fail(error),

@@ -108,10 +108,15 @@ impl DirectStorage {
         self.inner.ring.begin(operation).await
     }
 
-    fn assert_within(&self, at: BlockIndex, buffer: &[u8]) {
-        let end = at.plus(BlockCount((buffer.len() / BLOCK_BYTES) as u64));
-        let length = self.inner.length.get();
-        assert!(end.0 <= length.0, "blocks up to {end:?} of a file of {length:?}");
+    /// Block numbers come from the drive, and the file may have been truncated since they were written.
+    fn check_within(
+        &self,
+        operation: &'static str,
+        at: BlockIndex,
+        length: BlockCount,
+    ) -> Result<()> {
+        let is_within = at.0.saturating_add(length.0) <= self.inner.length.get().0;
+        is_within.then_some(()).ok_or(Error::Io { operation, at, errno: libc::ENXIO })
     }
 
     /// The error for `errno`, which the file system answered to `operation`.
@@ -165,7 +170,9 @@ impl Storage for DirectStorage {
     }
 
     async fn read(&self, at: BlockIndex, buffer: Buffer) -> (Buffer, Result<()>) {
-        self.assert_within(at, &buffer);
+        if let Err(error) = self.check_within("read", at, buffer.length_blocks()) {
+            return (buffer, Err(error));
+        }
         let finished = self.run(Operation::Read { at, buffer }).await;
         let Operation::Read { buffer, .. } = finished.operation else { unreachable!() };
         match finished.result {
@@ -181,7 +188,7 @@ impl Storage for DirectStorage {
         sync: WriteSync,
     ) -> Result<()> {
         let buffer = buffer.into();
-        self.assert_within(at, &buffer);
+        self.check_within("write", at, buffer.length_blocks())?;
         let finished = self.run(Operation::Write { at, buffer, sync }).await;
         match finished.result {
             Ok(()) => Ok(()),
@@ -216,8 +223,7 @@ impl Storage for DirectStorage {
     }
 
     async fn discard(&self, at: BlockIndex, length: BlockCount) -> Result<()> {
-        let (end, all) = (at.plus(length), self.inner.length.get());
-        assert!(end.0 <= all.0, "blocks up to {end:?} of {all:?}");
+        self.check_within("discard", at, length)?;
         if self.inner.ring.is_closed() {
             return Err(self.io_error("discard", at, libc::ESHUTDOWN).await);
         }
@@ -239,6 +245,7 @@ impl Storage for DirectStorage {
     async fn probe(&self) -> Result<()> {
         let path = CString::new(self.inner.path.as_os_str().as_bytes())
             .map_err(|_| Error::Unavailable { reason: "its path has a zero byte" })?;
+        let length = self.inner.length.get();
         // SAFETY: an all-zero statx is a valid value.
         let answer: Box<libc::statx> = Box::new(unsafe { std::mem::zeroed() });
         let finished = self.run(Operation::Stat { path, answer }).await;
@@ -249,6 +256,10 @@ impl Storage for DirectStorage {
         let device = libc::makedev(answer.stx_dev_major, answer.stx_dev_minor);
         if (Place { device, inode: answer.stx_ino }) != self.inner.place {
             return Err(Error::Unavailable { reason: "another file is at its path" });
+        }
+        let is_file = u32::from(answer.stx_mode) & libc::S_IFMT == libc::S_IFREG;
+        if is_file && answer.stx_size < length.bytes() {
+            return Err(Error::Unavailable { reason: "its data file was truncated" });
         }
         // A drive may tell its file's name and read, and hang at every write.
         self.inner.ring.progress().await;

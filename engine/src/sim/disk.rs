@@ -241,6 +241,14 @@ impl SimDisk {
         state.opening += 1;
     }
 
+    /// The storage loses everything behind `length`, as a file that is cut short. The opening ends.
+    pub fn truncate(&self, length: BlockCount) {
+        let state = &mut *self.state.borrow_mut();
+        state.scatter_in_flight();
+        state.opening += 1;
+        state.apply(Step::Truncate { length: length.0 });
+    }
+
     /// The two devices change places. Both openings end.
     pub fn swap(&self, other: &Self) {
         let (mine, theirs) = (&mut *self.state.borrow_mut(), &mut *other.state.borrow_mut());

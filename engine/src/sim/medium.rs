@@ -68,6 +68,10 @@ pub(super) enum Step {
         at: u64,
         bit: usize,
     },
+    /// The blocks from `length` on are gone, durably.
+    Truncate {
+        length: u64,
+    },
     PowerCut {
         subset: Subset,
     },
@@ -187,6 +191,7 @@ impl Medium {
                 self.growing = None;
             }
             Step::Rot { at, bit } => self.rot(at, bit),
+            Step::Truncate { length } => self.truncate(length),
             Step::PowerCut { subset } => *self = self.after_power_cut(subset),
         }
     }
@@ -287,6 +292,14 @@ impl Medium {
                 durable.chain(versions.into_iter().map(|version| version.content)).collect();
             self.durable.put(at, odds.choose(&contents, &mut prng));
         }
+    }
+
+    fn truncate(&mut self, length: u64) {
+        self.cached.retain(|at, _| *at < length);
+        for at in self.durable.written().into_iter().filter(|at| *at >= length) {
+            self.durable.put(at, None);
+        }
+        (self.length, self.growing) = (self.length.min(length), None);
     }
 
     fn rot(&mut self, at: u64, bit: usize) {

@@ -11,12 +11,14 @@ mod full;
 mod lost_pages;
 mod many;
 mod model;
+mod panics;
 mod purge;
 mod random;
 mod salvage;
 mod scrub;
 mod space;
 mod support;
+mod truncation;
 mod veil;
 
 #[global_allocator]

@@ -82,7 +82,7 @@ impl Operation {
             Self::Stat { path, answer } => {
                 let answer: *mut libc::statx = &raw mut **answer;
                 opcode::Statx::new(Fd(libc::AT_FDCWD), path.as_ptr(), answer.cast())
-                    .mask(libc::STATX_INO)
+                    .mask(libc::STATX_INO | libc::STATX_TYPE | libc::STATX_SIZE)
                     .build()
             }
         }

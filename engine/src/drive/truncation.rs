@@ -1,0 +1,177 @@
+//! A drive whose storage is shorter than it was: a data file was truncated, or one is missing.
+//!
+//! The drive stays in use and loses only what stood behind the end:
+//!
+//! 1. When it opens, it records the first lost block in its superblock, and only then grows the storage back.
+//! 2. The segments of lost shards stay allocated, so nothing new is written in their place. The shards fail their checksums.
+//! 3. A background task verifies every shard from that block on, and hands the corrupt ones to healing. Nothing is freed
+//!    before a healed shard replaces it.
+//! 4. The first checkpoint after all of them are healed clears the record. Until then every start repeats step 3.
+//!
+//! Lost pages of the index are damage like any other. A storage that ends within the journal is not grown back: zeros
+//! would pass for the journal's end.
+
+use std::collections::VecDeque;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use super::verify::verify_payload;
+use super::{Drive, Scrubbed, State, Unsound};
+use crate::error::{Class, Result};
+use crate::index::rows::{payload_of, segment_name};
+use crate::seam::{Runtime, Storage};
+use crate::superblock::{self, Superblock};
+use crate::tree::Table;
+use crate::tree::scan::Scan;
+use crate::units::{BlockCount, BlockIndex, PayloadId};
+
+/// Payloads that are looked up at once.
+const PAYLOADS_AT_ONCE: usize = 256;
+/// Pause after a segment could not be checked.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// The progress of step 3.
+#[derive(Default)]
+pub(super) struct Truncation {
+    is_checked: bool,
+    /// Corrupt shards that may not be healed yet.
+    corrupt: Vec<PayloadId>,
+    /// Corrupt shards that no record names. The scrub's caller finds the multipart object that lists them.
+    parts: VecDeque<Unsound>,
+}
+
+/// Step 1, for a storage that had `length` blocks. Returns whether the drive has to be read again.
+pub(super) async fn restore_length<S: Storage>(
+    storage: &S,
+    superblock: &mut Superblock,
+    length: BlockCount,
+) -> Result<bool> {
+    let present = storage.geometry().length;
+    if present >= length || present.0 < superblock.regions.segments_start.0 {
+        return Ok(false);
+    }
+    tracing::error!(
+        set = superblock.set.0,
+        position = superblock.position,
+        length_bytes = present.bytes(),
+        former_bytes = length.bytes(),
+        "drive is shorter than it was: a data file is truncated or missing. Its lost shards are healed from \
+         the other drives. Check its file system"
+    );
+    if superblock.files.truncated_at.is_none_or(|known| present.0 < known.0) {
+        superblock.files.truncated_at = Some(BlockIndex(present.0));
+        superblock.sequence += 1;
+        superblock::write(storage, superblock).await?;
+    }
+    // Without the space, the drive works with the segments that it has, and grows when it can.
+    if storage.free().await.is_ok_and(|free| present.0 + free.0 >= length.0)
+        && let Err(error) = storage.grow(length).await
+    {
+        tracing::warn!(%error, "the truncated drive cannot grow back to its former length yet");
+    }
+    Ok(true)
+}
+
+impl<R: Runtime, S: Storage> Drive<R, S> {
+    /// Begins step 3, if the superblock records a truncation.
+    pub(super) fn check_truncated(self: &Rc<Self>) {
+        let state = self.state.borrow();
+        let Some(at) = state.superblock.files.truncated_at else { return };
+        let length = state.segments.segment_length();
+        let segments = (0..).zip(state.segments.each());
+        let affected =
+            segments.filter(|(_, (start, _, live))| *live > 0 && start.plus(length) > at);
+        let affected = affected.map(|(number, _)| number).collect();
+        self.spawn_contained(Self::check_segments(Rc::downgrade(self), affected));
+    }
+
+    async fn check_segments(drive: Weak<Self>, mut segments: VecDeque<u32>) {
+        let in_use = || drive.upgrade().filter(|drive| drive.check_sound().is_ok());
+        if let Some(drive) = in_use()
+            && let Err(error) = drive.verify_index().await
+        {
+            tracing::warn!(%error, "the index of a truncated drive cannot be read completely");
+        }
+        while let Some(segment) = segments.pop_front() {
+            let Some(drive) = in_use() else { return };
+            let (runtime, began) = (drive.runtime.clone(), drive.runtime.now());
+            let pause = match drive.check_segment(segment).await {
+                // Clients get at least half of the drive's time.
+                Ok(()) => runtime.now().since(began),
+                Err(error) => {
+                    tracing::warn!(segment, %error, "a segment of a truncated drive is checked later");
+                    segments.push_back(segment);
+                    RETRY
+                }
+            };
+            drop(drive);
+            runtime.sleep(pause).await;
+        }
+        let Some(drive) = in_use() else { return };
+        let mut state = drive.state.borrow_mut();
+        state.truncation.is_checked = true;
+        tracing::info!(
+            set = state.superblock.set.0,
+            position = state.superblock.position,
+            shards = state.truncation.corrupt.len(),
+            "truncated drive was checked: its lost shards are queued for healing"
+        );
+    }
+
+    async fn check_segment(self: &Rc<Self>, segment: u32) -> Result<()> {
+        let name = segment_name(segment);
+        let mut places = Scan::of(&[Table::Places], &name).within(&name).leaping();
+        while let payloads = self.reader().next(&mut places, PAYLOADS_AT_ONCE, payload_of).await?
+            && !payloads.is_empty()
+        {
+            for payload in payloads {
+                self.check_shard(payload).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_shard(self: &Rc<Self>, payload: PayloadId) -> Result<()> {
+        self.check_sound()?;
+        self.recall_payload(payload).await?;
+        let Some(held) = self.state.borrow().index.sound(payload).cloned() else { return Ok(()) };
+        let error = match verify_payload(&*self.storage, payload, &held.place).await {
+            Err(error) if error.class() == Class::Drive => error,
+            other => return other.map(drop),
+        };
+        self.recall_payload(payload).await?;
+        let key = held.origin.key;
+        {
+            let State { index, truncation, .. } = &mut *self.state.borrow_mut();
+            // A shard that was freed or moved meanwhile was read at a place that is no longer its own.
+            if index.sound(payload).is_none_or(|now| now.place != held.place) {
+                return Ok(());
+            }
+            truncation.corrupt.push(payload);
+            if !index.is_named(payload) {
+                let count = truncation.corrupt.len() as u64;
+                truncation.parts.push_back(Unsound { payload, key, is_named: false, error, count });
+                return Ok(());
+            }
+        }
+        self.doubt_shard(payload, key).await.map(drop)
+    }
+
+    /// The next lost shard that no record names, as a finding of the scrub.
+    pub(super) fn next_truncated_part(&self) -> Option<Scrubbed> {
+        let unsound = self.state.borrow_mut().truncation.parts.pop_front()?;
+        Some(Scrubbed { rest: Duration::ZERO, unsound: Some(unsound), is_end: false })
+    }
+}
+
+impl State {
+    /// What the next superblock records as the first lost block: nothing, once every lost shard is healed.
+    pub(super) fn truncated_at(&mut self) -> Option<BlockIndex> {
+        let Truncation { is_checked, corrupt, parts } = &mut self.truncation;
+        if !*is_checked || !parts.is_empty() {
+            return self.superblock.files.truncated_at;
+        }
+        while corrupt.pop_if(|payload| !self.index.is_doubted(*payload)).is_some() {}
+        self.superblock.files.truncated_at.filter(|_| !corrupt.is_empty())
+    }
+}
