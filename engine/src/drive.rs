@@ -111,6 +111,8 @@ pub(crate) struct State {
     pub(crate) segments: Segments,
     /// The frames of the last checkpoint's manifest.
     manifest: Vec<Extent>,
+    /// Why one of its two copies could not be read.
+    manifest_fault: Option<Error>,
     /// The number that the last checkpoint was given.
     checkpoints: u64,
     /// While the drive is of format 1.

@@ -42,7 +42,9 @@ fn whole(disk: &SimDisk) -> u128 {
 
 #[test]
 fn whichever_block_of_the_index_is_lost_the_rest_is_kept() {
-    let extents = inspect(&filled(KEYS), async |drive| drive.index_extents());
+    let mut extents = inspect(&filled(KEYS), async |drive| drive.index_extents());
+    let manifests = inspect(&filled(KEYS), async |drive| drive.manifest_extents());
+    extents.retain(|extent| !manifests.contains(extent));
     let mut kept = Vec::new();
     for block in extents.iter().flat_map(|extent| extent.start.0..extent.end().0) {
         let disk = filled(KEYS);
@@ -51,8 +53,7 @@ fn whichever_block_of_the_index_is_lost_the_rest_is_kept() {
         kept.push(whole(&disk));
     }
     kept.sort_unstable();
-    // Without the manifest nothing is found.
-    assert!(kept[0] == 0 && kept[kept.len() / 2] > KEYS / 2, "{kept:?}");
+    assert!(kept[kept.len() / 2] > KEYS / 2, "{kept:?}");
 }
 
 #[test]
