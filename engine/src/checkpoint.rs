@@ -1,11 +1,11 @@
 //! The manifest of a checkpoint: the runs of the index ([`crate::tree::run`]), in a chain of frames, each of which
-//! begins with the place and the checksum of the next. What format 1 has in its stead: [`former`]. How a checkpoint is
-//! written: `drive/checkpointing.rs`.
+//! begins with the place and the checksum of the next. The superblock names two such chains with the same content. What
+//! format 1 has in its stead: [`former`]. How a checkpoint is written: `drive/checkpointing.rs`.
 
 pub mod former;
 
 use crate::buffer::Buffer;
-use crate::error::{Error, Result};
+use crate::error::{Class, Error, Result};
 use crate::format::{
     Extent, FRAME_BLOCKS_MAX, Fields, FrameHeader, FrameKind, FrameOwner, MalformedEntry,
     decode_frame_header, frame_body,
@@ -35,6 +35,40 @@ pub fn unlinked(
     }
     let mut link = Fields::of(link);
     Ok((part, Some(ManifestPlace { checkpoint, extent: link.extent()?, body_crc: link.u64()? })))
+}
+
+/// A manifest as its two copies give it.
+pub struct Read {
+    pub runs: Runs,
+    /// The frames of the copies that could be read. The blocks of another one are free.
+    pub frames: Vec<Extent>,
+    /// Why one of the copies could not be read.
+    pub fault: Option<Error>,
+}
+
+/// Reads both copies of a manifest. Fails where neither can be read, or the storage cannot be reached.
+///
+/// A release that knows no second copy may have used its blocks for something else. It then fails its checksum.
+pub async fn read_copies<S: Storage>(
+    storage: &S,
+    owner: FrameOwner,
+    first: ManifestPlace,
+    copy: Option<ManifestPlace>,
+) -> Result<Read> {
+    let first = read_runs(storage, owner, first).await;
+    let Some(copy) = copy else {
+        return first.map(|(runs, frames)| Read { runs, frames, fault: None });
+    };
+    match (first, read_runs(storage, owner, copy).await) {
+        (Err(error), _) | (_, Err(error)) if error.class() != Class::Drive => Err(error),
+        (Ok((runs, frames)), Ok((_, more))) => {
+            Ok(Read { runs, frames: [frames, more].concat(), fault: None })
+        }
+        (Ok((runs, frames)), Err(fault)) | (Err(fault), Ok((runs, frames))) => {
+            Ok(Read { runs, frames, fault: Some(fault) })
+        }
+        (Err(error), Err(_)) => Err(error),
+    }
 }
 
 /// The runs that the manifest at `first` lists, and where its frames stand.

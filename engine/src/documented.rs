@@ -157,6 +157,7 @@ fn the_superblock() {
                 extent: extent(8500, 1),
                 body_crc: 0x1122_3344_5566_7788,
             }),
+            manifest_copy: None,
             journal_at: BlockIndex(300),
             journal_sequence: 77,
         },

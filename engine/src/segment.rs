@@ -28,7 +28,7 @@ pub enum Stream {
     Packed = 1,
     /// Short runs of the index, and manifests.
     Index = 2,
-    /// Long runs of the index, which last.
+    /// Long runs of the index, which last, and the second copies of manifests.
     Merged = 3,
 }
 const STREAMS: usize = 4;

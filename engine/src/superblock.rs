@@ -36,6 +36,8 @@ const VEILS_AT: [usize; 2] = [GENERATION_AT + 4, GENERATION_AT + 4 + VEIL_BYTES]
 /// Of [`Files`]. Releases that do not know these fields ignore them, and write zeros.
 const LENGTH_AT: usize = 1024;
 const TRUNCATED_AT: usize = LENGTH_AT + 8;
+/// The first frame of the manifest's second copy; ignored likewise.
+const MANIFEST_COPY_AT: usize = TRUNCATED_AT + 8;
 /// No block number or length reaches this, so that none overflows as a number of bytes.
 const BLOCKS_MAX: u64 = 1 << 50;
 const CRC_AT: usize = BLOCK_BYTES - 8;
@@ -96,6 +98,8 @@ pub struct Files {
 pub struct Root {
     /// The manifest of the last checkpoint; `None` before the first.
     pub manifest: Option<ManifestPlace>,
+    /// The same manifest in other blocks. `None` in format 1, and where an earlier release wrote the checkpoint.
+    pub manifest_copy: Option<ManifestPlace>,
     /// The first batch that the checkpoint does not cover.
     pub journal_at: BlockIndex,
     pub journal_sequence: u64,
@@ -182,6 +186,11 @@ impl Superblock {
             put(136, &manifest.extent.length.0.to_le_bytes());
             put(144, &manifest.body_crc.to_le_bytes());
         }
+        if let Some(copy) = &self.root.manifest_copy {
+            put(MANIFEST_COPY_AT, &copy.extent.start.0.to_le_bytes());
+            put(MANIFEST_COPY_AT + 8, &copy.extent.length.0.to_le_bytes());
+            put(MANIFEST_COPY_AT + 16, &copy.body_crc.to_le_bytes());
+        }
         put(152, &self.root.journal_at.0.to_le_bytes());
         put(160, &self.root.journal_sequence.to_le_bytes());
         put(168, &self.scrub_at.to_le_bytes());
@@ -218,6 +227,9 @@ impl Superblock {
                 Some(ManifestPlace { checkpoint, extent: extent(128)?, body_crc })
             }
         };
+        let manifest_copy = manifest.zip(extent(MANIFEST_COPY_AT)).map(|(first, extent)| {
+            ManifestPlace { extent, body_crc: read_u64(block, MANIFEST_COPY_AT + 16), ..first }
+        });
         let segment_length = BlockCount(read_u64(block, 104));
         let journal = extent(80)?;
         let journal_at = BlockIndex(read_u64(block, 152));
@@ -241,7 +253,12 @@ impl Superblock {
                 segment_length,
             },
             life: read_u64(block, 112),
-            root: Root { manifest, journal_at, journal_sequence: read_u64(block, 160) },
+            root: Root {
+                manifest,
+                manifest_copy,
+                journal_at,
+                journal_sequence: read_u64(block, 160),
+            },
             scrub_at: read_u64(block, 168),
             files: Files {
                 length: BlockCount(read_u64(block, LENGTH_AT)),
@@ -401,6 +418,11 @@ mod tests {
                     extent: Extent { start: BlockIndex(330), length: BlockCount(1) },
                     body_crc: 8,
                 }),
+                manifest_copy: Some(ManifestPlace {
+                    checkpoint: 7,
+                    extent: Extent { start: BlockIndex(360), length: BlockCount(1) },
+                    body_crc: 12,
+                }),
                 journal_at: BlockIndex(300),
                 journal_sequence: 9,
             },
@@ -426,7 +448,10 @@ mod tests {
             assert_eq!(Superblock::decode(&block, copy), Some(sample(1)));
             assert_eq!(Superblock::decode(&block, (copy + 1) % 4), None);
         }
-        let none = Superblock { root: Root { manifest: None, ..sample(1).root }, ..sample(1) };
+        let none = Superblock {
+            root: Root { manifest: None, manifest_copy: None, ..sample(1).root },
+            ..sample(1)
+        };
         assert_eq!(Superblock::decode(&none.encode(0), 0), Some(none));
     }
 

@@ -116,6 +116,14 @@ async fn read(runtime: &GlommioRuntime, question: &Question) -> basalt_engine::R
     if question.verify {
         read = read.and(verify(&inspection, &mut answer).await);
     }
+    let fault = inspection.manifest_fault();
+    answer.wrong.extend(fault.map(|fault| format!("one copy of its manifest is lost: {fault}")));
+    if let Some(at) = inspection.truncated_at() {
+        let at = at.offset_bytes();
+        answer.wrong.push(format!(
+            "a data file is truncated or missing at byte {at} of the drive, and not healed yet"
+        ));
+    }
     match inspection.damage() {
         Some(damage) => answer.wrong.push(format!("it lost something that it once held: {damage}")),
         None => read?,

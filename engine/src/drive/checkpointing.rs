@@ -4,7 +4,7 @@
 //! 2. pack the small payloads that only the journal holds ([`super::packing`]);
 //! 3. freeze what has changed in the index, and write it as a run ([`super::runs`]);
 //! 4. wait until the journal holds every change that the run shows;
-//! 5. write the manifest; flush; write the superblock, which flushes too;
+//! 5. write both copies of the manifest; flush; write the superblock, which flushes too;
 //! 6. free the journal up to the boundary, and the pieces that the manifest does without.
 //!
 //! Where the drive's [`crate::veil`] is being exchanged, the veiled keys are set anew first, and checkpoints follow each
@@ -31,6 +31,8 @@ use crate::veil::{Veils, veiled_keys};
 
 /// A frame has so much of a manifest, at most, for each block of a segment: 256 KiB as a rule.
 const MANIFEST_BYTES_PER_BLOCK: usize = 16;
+/// With so many segments free for objects, one for the copy of the manifest does not matter.
+const AMPLE_SEGMENTS: u64 = 32;
 /// Garbage that is worth a checkpoint where none came for a while: rows, and blocks.
 const LITTER: (u64, u64) = (256, 64);
 /// So is this much memory of rows: in pages they are listed faster, and a start need not replay them.
@@ -127,21 +129,26 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         // Of this moment, as the runs that the manifest lists.
         let retired = self.state.borrow().index.tree.retired().len();
         let mut frames = Vec::new();
-        let manifest = match self.write_manifest(&mut superblock, &mut frames).await {
-            Ok(place) => Some(place),
-            Err(error) => {
-                self.state.borrow_mut().release_frames(frames);
-                return Err(error);
-            }
-        };
+        let (manifest, manifest_copy) =
+            match self.write_manifest(&mut superblock, &mut frames).await {
+                Ok((place, copy)) => (Some(place), copy),
+                Err(error) => {
+                    self.state.borrow_mut().release_frames(frames);
+                    return Err(error);
+                }
+            };
         // One flush for both: nothing points to the manifest before the superblock does.
         self.flush().await?;
         superblock.sequence += 1;
         superblock.veils = self.next_veils(superblock.format);
         superblock.files.length = self.storage.geometry().length;
         superblock.files.truncated_at = self.state.borrow_mut().truncated_at();
-        superblock.root =
-            Root { manifest, journal_at: boundary.at, journal_sequence: boundary.sequence };
+        superblock.root = Root {
+            manifest,
+            manifest_copy,
+            journal_at: boundary.at,
+            journal_sequence: boundary.sequence,
+        };
         let switching = async {
             // A new superblock over a drive that somebody has overwritten would make it pass for whole.
             self.check_superblock(of).await?;
@@ -187,22 +194,37 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.write_frozen().await
     }
 
-    /// Writes it from its end to its beginning, and adds what it takes to `frames`.
+    /// Writes the manifest and its copy, and adds what they take to `frames`.
     async fn write_manifest(
         self: &Rc<Self>,
         superblock: &mut Superblock,
         frames: &mut Vec<Extent>,
-    ) -> Result<ManifestPlace> {
+    ) -> Result<(ManifestPlace, Option<ManifestPlace>)> {
         let checkpoint = self.state.borrow_mut().next_checkpoint();
         if self.stays_former() {
-            return self.write_former(checkpoint, frames).await;
+            return Ok((self.write_former(checkpoint, frames).await?, None));
         }
         superblock.format = FORMAT;
-        let most = self.state.borrow().manifest_bytes_of_frame();
-        let (mut rest, mut next) = (self.state.borrow().index.tree.runs().encode(), None);
+        let runs = self.state.borrow().index.tree.runs().encode();
+        let first = self.write_chain(Stream::Index, checkpoint, &runs, frames).await?;
+        let stream = self.state.borrow().stream_of_manifest_copy();
+        Ok((first, Some(self.write_chain(stream, checkpoint, &runs, frames).await?)))
+    }
+
+    /// Writes one copy of a manifest, from its end to its beginning.
+    async fn write_chain(
+        self: &Rc<Self>,
+        stream: Stream,
+        checkpoint: u64,
+        mut rest: &[u8],
+        frames: &mut Vec<Extent>,
+    ) -> Result<ManifestPlace> {
+        let (most, mut next) = (self.state.borrow().manifest_bytes_of_frame(), None);
         loop {
-            let body = linked(&rest.split_off(rest.len().saturating_sub(most)), next);
-            let place = self.write_body(FrameKind::Runs, checkpoint, 0, &body).await?;
+            let part;
+            (rest, part) = rest.split_at(rest.len().saturating_sub(most));
+            let body = linked(part, next);
+            let place = self.write_body_in(stream, FrameKind::Runs, checkpoint, 0, &body).await?;
             frames.push(place.extent);
             if rest.is_empty() {
                 return Ok(place);
@@ -219,8 +241,18 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         page: u32,
         body: &[u8],
     ) -> Result<ManifestPlace> {
-        let extent =
-            self.room_in(Stream::Index, frame_blocks(body.len()), |_| BlockCount(0)).await?;
+        self.write_body_in(Stream::Index, kind, checkpoint, page, body).await
+    }
+
+    async fn write_body_in(
+        self: &Rc<Self>,
+        stream: Stream,
+        kind: FrameKind,
+        checkpoint: u64,
+        page: u32,
+        body: &[u8],
+    ) -> Result<ManifestPlace> {
+        let extent = self.room_in(stream, frame_blocks(body.len()), |_| BlockCount(0)).await?;
         let owner = self.state.borrow().superblock.owner();
         let buffer = encode_frame(owner, kind, extent.start, checkpoint, page, [body].into_iter());
         self.write_frame(extent, buffer).await?;
@@ -240,10 +272,19 @@ impl State {
         MANIFEST_BYTES_PER_BLOCK * self.segments.segment_length().0 as usize
     }
 
-    /// Of the next manifest, less one frame.
+    /// The copy goes into another segment than the manifest, so that one bad region does not take both. A drive that is
+    /// nearly full opens no segment for that.
+    fn stream_of_manifest_copy(&self) -> Stream {
+        let ample = self.put_reserve().0 + AMPLE_SEGMENTS * self.segments.segment_length().0;
+        let has_room = self.segments.free().0 >= ample;
+        if has_room { Stream::Merged } else { Stream::Index }
+    }
+
+    /// Of both copies of the next manifest, less one frame of each.
     pub(super) fn manifest_blocks(&self) -> BlockCount {
         let most = self.manifest_bytes_of_frame();
-        BlockCount((self.index.tree.runs().encoded_bytes() / most) as u64 * frame_blocks(most).0)
+        let frames = (self.index.tree.runs().encoded_bytes() / most) as u64;
+        BlockCount(2 * frames * frame_blocks(most).0)
     }
 
     fn next_checkpoint(&mut self) -> u64 {
@@ -255,6 +296,7 @@ impl State {
     fn switch_to(&mut self, written: &Superblock, frames: Vec<Extent>, retired: usize) {
         let before = std::mem::replace(&mut self.manifest, frames);
         self.release_frames(before);
+        self.manifest_fault = None;
         self.release_retired(retired);
         if let Some(former) = self.former.take_if(|_| written.format == FORMAT) {
             self.release_frames(former.manifest.pages());

@@ -108,6 +108,21 @@ impl<'a, S: Storage> Inspection<'a, S> {
     pub fn index_extents(&self) -> Vec<Extent> {
         self.loaded.state.borrow().index_extents().collect()
     }
+    /// Where the readable copies of the manifest stand.
+    pub fn manifest_extents(&self) -> Vec<Extent> {
+        self.loaded.state.borrow().manifest.clone()
+    }
+    /// Why one of the manifest's two copies cannot be read.
+    pub fn manifest_fault(&self) -> Option<Error> {
+        self.loaded.state.borrow().manifest_fault.clone()
+    }
+    /// Where the storage ends or ended too early, if the drive is truncated and not healed yet.
+    pub fn truncated_at(&self) -> Option<BlockIndex> {
+        let (files, length) = (self.superblock().files, self.storage.geometry().length);
+        let needed = files.length.max(self.loaded.state.borrow().segments.end());
+        let now = (length < needed).then_some(BlockIndex(length.0));
+        now.into_iter().chain(files.truncated_at).min()
+    }
     /// What is missing, if the drive lost something that it once held, of all that was looked at so far.
     pub fn damage(&self) -> Option<Error> {
         let state = self.loaded.state.borrow();

@@ -15,7 +15,7 @@ use super::truncation::{Truncation, restore_length};
 use super::{Attempts, Drive, State};
 use crate::buffer::Buffer;
 use crate::checkpoint::former::Manifest;
-use crate::checkpoint::read_runs;
+use crate::checkpoint::{Read, read_copies};
 use crate::error::{Class, Error, Result};
 use crate::flush::Flushes;
 use crate::format::{Entry, Extent, FORMAT, FORMER_FORMAT, UNVEILED_FORMAT};
@@ -87,7 +87,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             veils: Veils::default().exchanged(runtime.random_secret()),
             regions,
             life: 0,
-            root: Root { manifest: None, journal_at: regions.journal.start, journal_sequence: 1 },
+            root: Root {
+                manifest: None,
+                manifest_copy: None,
+                journal_at: regions.journal.start,
+                journal_sequence: 1,
+            },
             scrub_at: 0,
             files: Files::default(),
             map: format.map.clone(),
@@ -218,7 +223,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         // A checkpoint holds the start as well. Where there is no room for one, the drive opens
         // nevertheless: it can be read, and freeing something may make room.
-        if self.journal.is_half_full() || self.state.borrow().index.is_overfull() {
+        let lacks_manifest = self.state.borrow().report_manifest_fault();
+        if lacks_manifest || self.journal.is_half_full() || self.state.borrow().index.is_overfull()
+        {
             match self.checkpoint().await {
                 Ok(()) => return Ok(()),
                 Err(error) => self.journal.check().map_err(|_| error)?,
@@ -285,11 +292,12 @@ impl Loaded {
 impl<S: Storage, T: AsyncFn()> Reader<'_, S, T> {
     async fn read_checkpoint(&self, place: ManifestPlace) -> Result<()> {
         let owner = self.state.borrow().superblock.owner();
-        let (runs, frames) = read_runs(self.storage, owner, place).await?;
+        let copy = self.state.borrow().superblock.root.manifest_copy;
+        let Read { runs, frames, fault } = read_copies(self.storage, owner, place, copy).await?;
         {
             let mut state = self.state.borrow_mut();
             state.index = index_of(&state.superblock, runs, state.index.memory_limit());
-            state.manifest = frames;
+            (state.manifest, state.manifest_fault) = (frames, fault);
         }
         let (mut counts, mut rows) = (Counts::default(), Scan::of(&[Table::Counts], &[]));
         let read =
@@ -371,6 +379,7 @@ impl State {
             index: index_of(&superblock, Runs::default(), memory_bytes),
             segments: Segments::new(regions.segments_start, regions.segment_length),
             manifest: Vec::new(),
+            manifest_fault: None,
             checkpoints: root.manifest.map_or(0, |manifest| manifest.checkpoint),
             former: None,
             damage: None,
@@ -385,6 +394,18 @@ impl State {
             truncation: Truncation::default(),
             superblock,
         }
+    }
+
+    /// Logs that a copy of the manifest is lost, and returns whether one is.
+    fn report_manifest_fault(&self) -> bool {
+        let Some(error) = &self.manifest_fault else { return false };
+        tracing::warn!(
+            set = self.superblock.set.0,
+            position = self.superblock.position,
+            %error,
+            "one copy of the drive's manifest cannot be read: the other is used, and both are written again"
+        );
+        true
     }
 
     /// Applies an entry of the journal. Says whether it made sense.

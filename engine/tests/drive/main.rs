@@ -9,6 +9,7 @@ mod duties;
 mod faults;
 mod full;
 mod lost_pages;
+mod manifest;
 mod many;
 mod model;
 mod panics;
