@@ -17,6 +17,7 @@
 mod at_once;
 mod checkpointing;
 mod compaction;
+mod files;
 mod former;
 pub mod inspect;
 mod opening;
@@ -94,6 +95,8 @@ pub struct Drive<R: Runtime, S: Storage> {
     /// When it was last asked how much room the machine has.
     measured_at: Cell<Moment>,
     checkpoints: Attempts,
+    /// Held while the superblock is replaced.
+    superblock_turn: futures_util::lock::Mutex<()>,
     /// A checkpoint will come, if none does by itself.
     will_tidy: Cell<bool>,
     merges: Attempts,
@@ -302,6 +305,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub async fn probe(&self) -> Result<()> {
         self.journal.check()?;
         self.storage.probe().await?;
+        self.follow_capacity().await;
         self.check_superblock(self.id()).await
     }
 
@@ -327,8 +331,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let last = || self.state.borrow().superblock.sequence;
         let before = last();
         let copies = Copies::read(&*self.storage).await?;
-        // A checkpoint may be writing the next one.
-        let newest = last() + u64::from(self.checkpoints.running.get());
+        // The next one may be on its way.
+        let newest = last() + u64::from(self.superblock_turn.try_lock().is_none());
         let is_last = |chosen: &Superblock| {
             chosen.drive == self.id() && (before..=newest).contains(&chosen.sequence)
         };
