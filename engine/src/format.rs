@@ -26,8 +26,10 @@ pub use frame::{
     decode_frame_header, encode_frame, frame_blocks, frame_body,
 };
 
-/// The format in which drives are made, and the newest that is understood.
+/// The format in which drives are made.
 pub const FORMAT: u16 = 3;
+/// That of a drive with several data files, and the newest that is understood. It differs in nothing else.
+pub const SEVERAL_FILES_FORMAT: u16 = 4;
 /// It differs only in that it has no [`crate::veil`].
 pub const UNVEILED_FORMAT: u16 = 2;
 /// That of the first release.

@@ -23,6 +23,7 @@
 mod aside;
 pub mod cores;
 mod doorbell;
+pub mod files;
 pub mod limits;
 mod lull;
 pub mod net;

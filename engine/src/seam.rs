@@ -97,7 +97,7 @@ pub enum WriteSync {
 pub struct Geometry {
     /// Blocks that exist now and may be read and written.
     pub length: BlockCount,
-    /// Blocks that [`Storage::grow`] can reach.
+    /// Blocks that [`Storage::grow`] can reach, as of the last [`Storage::free`].
     pub length_max: BlockCount,
     /// Whether [`Storage::discard`] does anything.
     pub discards: bool,
@@ -107,6 +107,11 @@ pub struct Geometry {
 /// flush covers the writes that completed before it was called.
 pub trait Storage: 'static {
     fn geometry(&self) -> Geometry;
+
+    /// The greatest length that the storage has as one file. Growth beyond it makes further files.
+    fn first_file_max(&self) -> BlockCount {
+        BlockCount(u64::MAX)
+    }
 
     /// Fills `buffer` from the blocks at `at`. The content is undefined after an error, and blocks behind the end are one.
     fn read(&self, at: BlockIndex, buffer: Buffer) -> impl Future<Output = (Buffer, Result<()>)>;

@@ -9,7 +9,8 @@ use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, crc64, extent_blocks};
 use crate::error::{Error, Result};
 use crate::format::{
-    Extent, FORMAT, FORMER_FORMAT, Fields, FrameOwner, Span, Stored, map_bytes, put_map,
+    Extent, FORMAT, FORMER_FORMAT, Fields, FrameOwner, SEVERAL_FILES_FORMAT, Span, Stored,
+    map_bytes, put_map,
 };
 use crate::record::{read_u16, read_u32, read_u64, read_u128};
 use crate::request::SetMap;
@@ -38,6 +39,8 @@ const LENGTH_AT: usize = 1024;
 const TRUNCATED_AT: usize = LENGTH_AT + 8;
 /// The first frame of the manifest's second copy; ignored likewise.
 const MANIFEST_COPY_AT: usize = TRUNCATED_AT + 8;
+/// With several files: the format that the drive would have with one.
+const BASE_FORMAT_AT: usize = MANIFEST_COPY_AT + 24;
 /// No block number or length reaches this, so that none overflows as a number of bytes.
 const BLOCKS_MAX: u64 = 1 << 50;
 const CRC_AT: usize = BLOCK_BYTES - 8;
@@ -87,6 +90,8 @@ fn holds_its_runs(stored: &Stored) -> bool {
 /// What a drive records of its data files, or of its device.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Files {
+    /// The drive has further data files, or is about to get the first of them.
+    pub are_several: bool,
     /// Length of the storage at the last checkpoint; 0 where it is not recorded.
     pub length: BlockCount,
     /// The storage was found to end here, and not all that it lost is healed yet.
@@ -154,6 +159,11 @@ impl Superblock {
         FrameOwner { drive: self.drive, salt: self.salt }
     }
 
+    /// The format that a release has to know to open the drive.
+    pub fn stored_format(&self) -> u16 {
+        if self.files.are_several { SEVERAL_FILES_FORMAT } else { self.format }
+    }
+
     /// Whether `map` has the drive's position.
     pub(crate) fn has_place_in(&self, map: &SetMap) -> bool {
         usize::from(self.position) < map.drives.len()
@@ -163,7 +173,10 @@ impl Superblock {
         let mut buffer = Buffer::zeroed(BlockCount(1));
         let mut put = |at: usize, bytes: &[u8]| buffer[at..at + bytes.len()].copy_from_slice(bytes);
         put(0, MAGIC);
-        put(8, &self.format.to_le_bytes());
+        put(8, &self.stored_format().to_le_bytes());
+        if self.files.are_several {
+            put(BASE_FORMAT_AT, &self.format.to_le_bytes());
+        }
         put(10, &[copy as u8, if self.forming { FORMING } else { 0 }]);
         put(12, &(LENGTH as u32).to_le_bytes());
         put(16, &self.drive.0.to_le_bytes());
@@ -212,11 +225,15 @@ impl Superblock {
         let sound = block.len() == BLOCK_BYTES
             && &block[..8] == MAGIC
             && read_u64(block, CRC_AT) == crc64(&block[..CRC_AT])
-            && (FORMER_FORMAT..=FORMAT).contains(&read_u16(block, 8))
             && usize::from(block[10]) == copy
             && read_u32(block, 12) as usize == LENGTH
             && read_u64(block, 56) == COPIES[copy].0;
         if !sound {
+            return None;
+        }
+        let are_several = read_u16(block, 8) == SEVERAL_FILES_FORMAT;
+        let format = read_u16(block, if are_several { BASE_FORMAT_AT } else { 8 });
+        if !(FORMER_FORMAT..=FORMAT).contains(&format) {
             return None;
         }
         let extent = |at| Fields::of(&block[at..at + 16]).extent().ok();
@@ -237,7 +254,7 @@ impl Superblock {
             block[at..].first_chunk().copied().filter(|veil| *veil != [0; VEIL_BYTES]).map(Veil)
         });
         let superblock = Self {
-            format: read_u16(block, 8),
+            format,
             sequence: read_u64(block, 48),
             drive: DriveId(read_u128(block, 16)),
             deployment: DeploymentId(read_u128(block, 32)),
@@ -261,6 +278,7 @@ impl Superblock {
             },
             scrub_at: read_u64(block, 168),
             files: Files {
+                are_several,
                 length: BlockCount(read_u64(block, LENGTH_AT)),
                 truncated_at: Some(BlockIndex(read_u64(block, TRUNCATED_AT))).filter(|at| at.0 > 0),
             },
@@ -331,7 +349,7 @@ impl Copies {
 /// Magic, format version and checksum stand where they do in every format to come.
 fn refuse_later_format(block: &[u8]) -> Result<()> {
     let format = read_u16(block, 8);
-    let is_later = format > FORMAT
+    let is_later = format > SEVERAL_FILES_FORMAT
         && &block[..8] == MAGIC
         && read_u64(block, CRC_AT) == crc64(&block[..CRC_AT]);
     if is_later { Err(Error::LaterFormat { format }) } else { Ok(()) }
@@ -427,7 +445,11 @@ mod tests {
                 journal_sequence: 9,
             },
             scrub_at: 10,
-            files: Files { length: BlockCount(640), truncated_at: Some(BlockIndex(400)) },
+            files: Files {
+                are_several: true,
+                length: BlockCount(640),
+                truncated_at: Some(BlockIndex(400)),
+            },
             map: SetMap {
                 epoch: Epoch(10),
                 generation: 11,
@@ -453,6 +475,16 @@ mod tests {
             ..sample(1)
         };
         assert_eq!(Superblock::decode(&none.encode(0), 0), Some(none));
+    }
+
+    #[test]
+    fn where_the_fields_of_files_and_the_manifest_copy_stand() {
+        let block = sample(1).encode(0);
+        let numbers = [1024, 1032, 1040, 1048, 1056].map(|at| read_u64(&block, at));
+        assert_eq!(numbers, [640, 400, 360, 1, 12]);
+        assert_eq!([8, 1064].map(|at| read_u16(&block, at)), [4, 3]);
+        let one_file = Superblock { files: Files::default(), ..sample(1) }.encode(0);
+        assert_eq!([8, 1064].map(|at| read_u16(&one_file, at)), [3, 0]);
     }
 
     /// Drives that were formatted before the counts were kept have zeros there.

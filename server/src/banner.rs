@@ -237,6 +237,7 @@ mod tests {
             sharing: 1,
             made: false,
             space_bytes: 1 << 40,
+            file_max: None,
             terms: Terms { allow_buffered: false, may_be_on_root: false },
         };
         let this = NodeIndex(0);

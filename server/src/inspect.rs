@@ -11,9 +11,10 @@ use std::sync::mpsc;
 
 use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::request::Digest;
-use basalt_engine::runtime::{DirectStorage, GlommioRuntime, Options, start};
+use basalt_engine::runtime::files::{DriveStorage, Growth};
+use basalt_engine::runtime::{GlommioRuntime, Options, start};
 use basalt_engine::seam::Storage;
-use basalt_engine::units::{BlockCount, Key, Keyspace};
+use basalt_engine::units::{Key, Keyspace};
 
 use crate::cli::Inspect;
 use crate::node::drives;
@@ -106,9 +107,12 @@ fn ask(question: Question) -> Result<Answer, Refusal> {
 
 async fn read(runtime: &GlommioRuntime, question: &Question) -> basalt_engine::Result<Answer> {
     let file = drives::storage_of(&question.directory);
-    let storage = DirectStorage::open(runtime, &file, BlockCount::default()).await?;
+    let storage = DriveStorage::open(runtime, &file, Growth::default()).await?;
     let inspection = Inspection::read(&storage).await?;
     let mut answer = Answer::default();
+    if question.target.is_none() && storage.file_count() > 1 {
+        answer.text.push_str(&format!("data files   {}\n", storage.file_count()));
+    }
     let mut read = match &question.target {
         None => describe_drive(&inspection, &mut answer).await,
         Some(target) => describe_object(&inspection, target, &mut answer).await,

@@ -99,7 +99,7 @@ fn refuse(variable: &Variable<'_>) -> Refusal {
 }
 
 /// `16GiB`, `16G` and `16 GB` are the same; a number alone is bytes.
-fn parse(text: &str) -> Option<u64> {
+pub(crate) fn parse(text: &str) -> Option<u64> {
     let text = text.trim();
     let end = text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(end);

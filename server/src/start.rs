@@ -27,6 +27,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
         tracing::warn!("{warning}");
     }
     let this = this_node(&settings)?;
+    let file_max = drives::file_max(&settings.environment)?;
     let local = settings.topology.drives().filter(|place| place.node == this);
     let paths: Vec<PathBuf> = local.map(|place| place.path.clone()).collect();
     let is_first_start = drives::is_first_start(&paths);
@@ -37,7 +38,8 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
     for warning in doubt::weigh(doubts, &settings.confirmed, is_first_start)? {
         tracing::warn!("{warning}");
     }
-    let examination = drives::examine(&paths, settings.allow_buffered)?;
+    let mut examination = drives::examine(&paths, settings.allow_buffered)?;
+    examination.drives.iter_mut().for_each(|drive| drive.file_max = file_max);
     for warning in &examination.warnings {
         tracing::warn!("{warning}");
     }

@@ -139,7 +139,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             };
         // One flush for both: nothing points to the manifest before the superblock does.
         self.flush().await?;
-        superblock.sequence += 1;
+        let turn = self.superblock_turn.lock().await;
+        self.journal.check()?;
+        // Growth may have written a superblock since this one was copied.
+        superblock.sequence = self.state.borrow().superblock.sequence + 1;
+        superblock.files = self.state.borrow().superblock.files;
         superblock.veils = self.next_veils(superblock.format);
         superblock.files.length = self.storage.geometry().length;
         superblock.files.truncated_at = self.state.borrow_mut().truncated_at();
@@ -156,6 +160,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         };
         switching.await.inspect_err(|error| self.fence(error.clone()))?;
         self.state.borrow_mut().switch_to(&superblock, frames, retired);
+        drop(turn);
         self.state.borrow_mut().segments.collect(self.journal.durable_reached());
         self.journal.release(boundary);
         Ok(())

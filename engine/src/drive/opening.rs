@@ -70,7 +70,8 @@ pub struct Format {
 impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Formats `storage`, whatever it held. The drive is `forming` until [`Self::mark_formed`].
     pub async fn format(runtime: &R, storage: &S, format: &Format) -> Result<()> {
-        let regions = plan_regions(storage.geometry().length_max, format)?;
+        let regions =
+            plan_regions(storage.geometry().length_max, storage.first_file_max(), format)?;
         storage.grow(BlockCount(regions.segments_start.0)).await?;
         superblock::erase(storage).await?;
         zero_journal(storage, regions.journal).await?;
@@ -137,6 +138,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             superblock.format = FORMAT;
             superblock.veils = found.veils.exchanged(runtime.random_secret());
         }
+        superblock.files.are_several |= storage.geometry().length > storage.first_file_max();
         if superblock != found {
             superblock.sequence += 1;
             superblock::write(&storage, &superblock).await?;
@@ -178,6 +180,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             growth: Attempts::default(),
             measured_at: Cell::default(),
             checkpoints: Attempts::default(),
+            superblock_turn: Default::default(),
             will_tidy: Cell::default(),
             merges: Attempts::default(),
             merge_steps: Progress::default(),
@@ -433,14 +436,15 @@ impl State {
     }
 }
 
-/// Cuts `capacity` into regions.
-fn plan_regions(capacity: BlockCount, format: &Format) -> Result<Regions> {
+/// Cuts `capacity` into regions. The journal stands in the `first_file`, so a format that is interrupted leaves only that.
+fn plan_regions(capacity: BlockCount, first_file: BlockCount, format: &Format) -> Result<Regions> {
     let scaled = |part: u64, least: BlockCount, most: BlockCount| {
         let length = BlockCount((capacity.0 / part).max(1));
         BlockCount(1 << length.0.ilog2()).clamp(least, most)
     };
+    let journal_max = BlockCount(first_file.0 / 2).clamp(JOURNAL_BLOCKS_MIN, JOURNAL_BLOCKS);
     let journal_length =
-        format.journal_blocks.unwrap_or(scaled(32, JOURNAL_BLOCKS_MIN, JOURNAL_BLOCKS));
+        format.journal_blocks.unwrap_or(scaled(32, JOURNAL_BLOCKS_MIN, journal_max));
     let segment_length =
         format.segment_blocks.unwrap_or(scaled(64, SEGMENT_BLOCKS_MIN, SEGMENT_BLOCKS));
     let journal = Extent { start: REGION_END, length: journal_length };

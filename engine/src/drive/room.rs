@@ -7,6 +7,7 @@
 //! record that it replaces. What the store writes for itself is little, and goes first.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::runs::RUNS;
 use super::{Drive, RETRY, State};
@@ -18,6 +19,8 @@ use crate::segment::{Room, Stream};
 use crate::tree::run::GROWTH;
 use crate::units::{BlockCount, Keyspace};
 
+/// Age at which the capacity is measured again, so that it follows a file system that grows, or that others fill.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// By so many steps of a merge keys of the system may be ahead: a piece.
 const STEPS_OF_SYSTEM: u64 = GROWTH;
 /// Segments by which the storage is grown, at least and at most.
@@ -102,6 +105,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         again
     }
 
+    /// Measures the capacity, unless that was done recently.
+    pub(super) async fn follow_capacity(&self) {
+        let is_due = self.runtime.now().since(self.measured_at.get()) >= MEASURE_INTERVAL;
+        if is_due && !self.growth.running.get() {
+            self.measure_capacity().await;
+        }
+    }
+
     /// What failed a moment ago may have passed: nobody should have to be refused to find that out.
     fn measure_later(self: &Rc<Self>) {
         let (runtime, drive) = (self.runtime.clone(), Rc::downgrade(self));
@@ -174,7 +185,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                 let (least, most) = GROWTH_SEGMENTS;
                 segments.grown_length((segments.count() / 8).clamp(least, most))
             };
-            let result = drive.storage.grow(length).await;
+            let result = drive.grow_to(length).await;
             if result.is_err() {
                 // What the machine cannot give counts as not there until it is measured again.
                 let length = drive.storage.geometry().length;

@@ -58,8 +58,10 @@ pub(super) async fn restore_length<S: Storage>(
         "drive is shorter than it was: a data file is truncated or missing. Its lost shards are healed from \
          the other drives. Check its file system"
     );
-    if superblock.files.truncated_at.is_none_or(|known| present.0 < known.0) {
-        superblock.files.truncated_at = Some(BlockIndex(present.0));
+    let (known, end) = (superblock.files, BlockIndex(present.0));
+    superblock.files.truncated_at = Some(known.truncated_at.map_or(end, |known| known.min(end)));
+    superblock.files.are_several |= length > storage.first_file_max();
+    if superblock.files != known {
         superblock.sequence += 1;
         superblock::write(storage, superblock).await?;
     }

@@ -1,4 +1,4 @@
-//! A drive's data file or block device behind the storage seam: opened with O_DIRECT, all I/O on a ring of its own,
+//! One data file or block device of a drive ([`super::files`]) behind the storage seam: opened with O_DIRECT, all I/O on a ring of its own,
 //! which a thread of its own feeds. No call on the file system is made on the core.
 //!
 //! The file is held with an exclusive lock for as long as it is open, so two processes never write
@@ -13,7 +13,7 @@ mod device;
 use std::cell::Cell;
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, Seek, SeekFrom};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
@@ -40,6 +40,8 @@ struct Inner {
     place: Place,
     length: Cell<BlockCount>,
     length_max: BlockCount,
+    file_max: BlockCount,
+    is_device: bool,
     discards: Cell<bool>,
 }
 
@@ -47,6 +49,7 @@ struct Inner {
 struct Facts {
     place: Place,
     length: BlockCount,
+    file_max: BlockCount,
     is_device: bool,
     discards: bool,
 }
@@ -90,7 +93,7 @@ impl DirectStorage {
             let remedy = known.map_or("Check the limits of this process", |known| known.remedy);
             refused(path, format!("its ring cannot be made: {error}"), remedy)
         })??;
-        let Facts { place, length, is_device, discards } = facts;
+        let Facts { place, length, file_max, is_device, discards } = facts;
         Ok(Self {
             inner: Rc::new(Inner {
                 runtime: runtime.clone(),
@@ -99,9 +102,24 @@ impl DirectStorage {
                 place,
                 length: Cell::new(length),
                 length_max: if is_device { length } else { length_max.max(length) },
+                file_max,
+                is_device,
                 discards: Cell::new(discards),
             }),
         })
+    }
+
+    /// The longest file that its file system allows.
+    pub(super) fn file_max(&self) -> BlockCount {
+        self.inner.file_max
+    }
+
+    pub(super) fn is_device(&self) -> bool {
+        self.inner.is_device
+    }
+
+    pub(super) fn is_given_up(&self) -> bool {
+        self.inner.ring.is_closed()
     }
 
     async fn run(&self, operation: Operation) -> Finished {
@@ -323,10 +341,29 @@ fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, Facts)> {
     let facts = Facts {
         place: Place { device: metadata.dev(), inode: metadata.ino() },
         length: BlockCount(length_bytes / BLOCK_BYTES as u64),
+        file_max: if is_device {
+            BlockCount(length_bytes / BLOCK_BYTES as u64)
+        } else {
+            file_max(&file)
+        },
         is_device,
         discards: is_device && device::discards(metadata.rdev()),
     };
     Ok((file, facts))
+}
+
+/// The longest file of whole MiB that the file system of `file` allows. The kernel refuses to seek beyond that, so
+/// nothing has to be written to find it out.
+fn file_max(mut file: &File) -> BlockCount {
+    let (mut allowed, mut refused) = (1u64, 1 << 42);
+    while refused - allowed > 1 {
+        let mebibytes = allowed.midpoint(refused);
+        match file.seek(SeekFrom::Start(mebibytes << 20)) {
+            Ok(_) => allowed = mebibytes,
+            Err(_) => refused = mebibytes,
+        }
+    }
+    BlockCount::covering(allowed << 20)
 }
 
 fn refused(path: &Path, reason: String, remedy: &str) -> Error {

@@ -43,6 +43,7 @@ pub struct SimDisk {
 pub(super) struct State {
     pub(super) medium: Medium,
     pub(super) length_max: u64,
+    pub(super) first_file_max: u64,
     pub(super) discards: bool,
     prng: Prng,
     faults: Faults,
@@ -95,6 +96,7 @@ impl SimDisk {
         let state = State {
             medium,
             length_max,
+            first_file_max: u64::MAX,
             discards: true,
             prng: Prng::new(seed),
             faults: Faults::default(),
@@ -144,6 +146,10 @@ impl SimDisk {
         self.state.borrow_mut().faults = faults;
     }
     /// Without discards it is like a data file: what is not needed any more stays until it is overwritten.
+    /// The disk stands for several files once it is longer than this.
+    pub fn limit_first_file(&self, length: BlockCount) {
+        self.state.borrow_mut().first_file_max = length.0;
+    }
     pub fn set_discards(&self, discards: bool) {
         self.state.borrow_mut().discards = discards;
     }

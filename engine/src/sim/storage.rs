@@ -79,6 +79,10 @@ impl Storage for SimStorage {
         }
     }
 
+    fn first_file_max(&self) -> BlockCount {
+        BlockCount(self.disk.state.borrow().first_file_max)
+    }
+
     fn read(
         &self,
         at: BlockIndex,

@@ -7,6 +7,7 @@ mod compaction;
 mod crash;
 mod duties;
 mod faults;
+mod files;
 mod full;
 mod lost_pages;
 mod manifest;

@@ -230,6 +230,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
             sharing: 1,
             made: false,
             space_bytes,
+            file_max: None,
             terms: Terms { allow_buffered: false, may_be_on_root: false },
         })
         .collect();

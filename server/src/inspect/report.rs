@@ -27,7 +27,7 @@ pub(super) fn superblock(superblock: &Superblock, whole_copies: usize) -> String
         superblock.sequence,
         if superblock.forming { ", the deployment was never fully formed" } else { "" }
     );
-    let _ = writeln!(out, "format       {}", superblock.format);
+    let _ = writeln!(out, "format       {}", superblock.stored_format());
     let _ = writeln!(out, "epoch        {}", map.epoch.0);
     for (member, position) in map.drives.iter().zip(0..) {
         let here = if position == usize::from(superblock.position) { "  (this drive)" } else { "" };

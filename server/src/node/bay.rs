@@ -1,4 +1,4 @@
-//! A directory or a block device as the place of a drive. Nothing but our own data file is ever written into a
+//! A directory or a block device as the place of a drive. Nothing but our own data files is ever written into a
 //! directory, and a place that holds anything else is never formatted. Which of the two a path leads to is asked
 //! each time: a drive may be replaced by one of the other kind.
 
@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::buffer::Buffer;
-use basalt_engine::runtime::{DirectStorage, GlommioRuntime};
+use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::files::{DriveStorage, Growth, further_files};
 use basalt_engine::seam::{Aside, Clock, Spawn, Storage, WriteSync};
 use basalt_engine::superblock::Copies;
-use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex};
+use basalt_engine::units::{BlockCount, DriveIndex};
 
 use super::drives::device::{self, Device};
-use super::drives::{self, DATA_FILE, Drive, Fault, GIVEN_UP_FILE, SPACE_PERCENT, State};
+use super::drives::{self, DATA_FILE, Drive, Fault, GIVEN_UP_FILE, State};
 use super::formation::{Found, Identity};
 use super::host::Bay;
 use super::mounts;
@@ -38,6 +39,10 @@ pub struct LocalBay {
 impl LocalBay {
     pub fn new(runtime: GlommioRuntime, place: Drive) -> Self {
         Self { runtime, place, lock: RefCell::new(None), was_mounted: Cell::new(false) }
+    }
+
+    fn growth(&self) -> Growth {
+        Growth { sharing: self.place.sharing, file_max: self.place.file_max }
     }
 
     async fn is_device(&self) -> Result<bool, Error> {
@@ -89,36 +94,28 @@ impl LocalBay {
     /// Opens the data file. After a process was killed, or the drive was fenced, the kernel still holds
     /// the file for as long as operations on it are in flight; the directory's lock is free at once and
     /// tells that case from another process that lives.
-    async fn open_file(&self) -> Result<DirectStorage, Error> {
+    async fn open_file(&self) -> Result<DriveStorage, Error> {
         self.take_lock().await?;
-        let sharing = self.place.sharing;
-        let length_max = self.ask(move |path| length_max(path, sharing)).await?;
         let hangs = Fault {
             cause: "the drive hangs: what was under way on it has not ended".to_owned(),
             remedy: "It is opened when that has ended; dmesg tells of device errors".to_owned(),
         };
-        self.open_once_free(&self.place.path.join(DATA_FILE), length_max, hangs).await
+        self.open_once_free(&self.place.path.join(DATA_FILE), hangs).await
     }
 
     /// What the device holds is looked at again once nobody else can change it.
-    async fn open_device(&self) -> Result<DirectStorage, Error> {
+    async fn open_device(&self) -> Result<DriveStorage, Error> {
         self.lock.borrow_mut().take();
-        let storage =
-            self.open_once_free(&self.place.path, BlockCount(0), device::in_use()).await?;
+        let storage = self.open_once_free(&self.place.path, device::in_use()).await?;
         self.ask_device(Device::contents).await?;
         storage.probe().await?;
         Ok(storage)
     }
 
-    async fn open_once_free(
-        &self,
-        path: &Path,
-        length_max: BlockCount,
-        in_use: Fault,
-    ) -> Result<DirectStorage, Error> {
+    async fn open_once_free(&self, path: &Path, in_use: Fault) -> Result<DriveStorage, Error> {
         let give_up = self.runtime.now().plus(DYING_PROCESS);
         loop {
-            match DirectStorage::open(&self.runtime, path, length_max).await {
+            match DriveStorage::open(&self.runtime, path, self.growth()).await {
                 Err(Error::InUse { .. }) if self.runtime.now() < give_up => {
                     self.runtime.sleep(LOCK_LOOK).await;
                 }
@@ -132,7 +129,7 @@ impl LocalBay {
 }
 
 impl Bay for LocalBay {
-    type Storage = DirectStorage;
+    type Storage = DriveStorage;
 
     fn name(&self) -> String {
         self.place.path.display().to_string()
@@ -169,6 +166,7 @@ impl Bay for LocalBay {
             Ok(false) => self.open_file().await,
             Err(error) => Err(error),
         };
+        let has_further = opened.as_ref().is_ok_and(|storage| storage.file_count() > 1);
         let copies = match opened {
             Ok(storage) => Copies::read(&storage).await,
             Err(error) => Err(error),
@@ -196,7 +194,7 @@ impl Bay for LocalBay {
                 )),
             },
             // A format that a power cut interrupted before anything was there to lose.
-            None if copies.is_blank() => Found::Blank,
+            None if copies.is_blank() && !has_further => Found::Blank,
             None => Found::Unusable(format!(
                 "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
                  Keep that file. If the rest of its set is sound, a new drive in this place is filled from \
@@ -205,7 +203,7 @@ impl Bay for LocalBay {
         }
     }
 
-    async fn open(&self) -> Result<DirectStorage, Error> {
+    async fn open(&self) -> Result<DriveStorage, Error> {
         if self.is_device().await? {
             return self.open_device().await;
         }
@@ -223,7 +221,7 @@ impl Bay for LocalBay {
         self.ask(is_given_up).await.unwrap_or(false)
     }
 
-    async fn create(&self) -> Result<DirectStorage, Error> {
+    async fn create(&self) -> Result<DriveStorage, Error> {
         if self.is_device().await? {
             let storage = self.open_device().await?;
             storage
@@ -232,13 +230,8 @@ impl Bay for LocalBay {
             return Ok(storage);
         }
         self.take_lock().await?;
-        let sharing = self.place.sharing;
-        let make_room = move |path: &Path| {
-            remove_blank(&path.join(DATA_FILE))?;
-            length_max(path, sharing)
-        };
-        let length_max = self.ask(make_room).await?;
-        DirectStorage::create(&self.runtime, &self.place.path.join(DATA_FILE), length_max).await
+        self.ask(|path| remove_blank(&path.join(DATA_FILE))).await?;
+        DriveStorage::create(&self.runtime, &self.place.path.join(DATA_FILE), self.growth()).await
     }
 }
 
@@ -265,29 +258,16 @@ fn lock_directory(path: &Path) -> Result<File, Error> {
     Ok(directory)
 }
 
-/// How far the data file in `directory` may grow: its length now, and its share of what is free.
-fn length_max(directory: &Path, sharing: usize) -> Result<BlockCount, Error> {
-    let length = fs::metadata(directory.join(DATA_FILE)).map_or(0, |metadata| metadata.len());
-    let free = free_bytes(directory).map_err(|error| {
-        let reason = format!("the space of its file system cannot be found out: {error}");
-        refused(directory, reason, "Check the drive")
-    })?;
-    // A place that was not usable at the start was not counted among those that share.
-    let share = free / 100 * SPACE_PERCENT / sharing.max(1) as u64;
-    Ok(BlockCount((length + share) / BLOCK_BYTES as u64))
-}
-
-/// A blank data file is what an interrupted format leaves.
+/// A blank data file is what an interrupted format leaves. That never has further files.
 fn remove_blank(data_file: &Path) -> Result<(), Error> {
+    if !further_files(data_file).is_ok_and(|further| further.is_empty()) {
+        let reason = "its directory may hold further data files of a drive".to_owned();
+        return Err(refused(data_file, reason, "Check the drive"));
+    }
     match fs::remove_file(data_file) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             Err(refused(data_file, format!("cannot be replaced: {error}"), "Check the drive"))
         }
         _ => Ok(()),
     }
-}
-
-fn free_bytes(directory: &Path) -> std::io::Result<u64> {
-    let space = rustix::fs::statvfs(directory)?;
-    Ok(space.f_bavail * space.f_frsize)
 }

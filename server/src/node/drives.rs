@@ -18,18 +18,21 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use basalt_engine::runtime::files::{capacity_bytes, further_files};
+use basalt_engine::units::{BLOCK_BYTES, BlockCount};
 use rustix::fs::Access;
 
+use crate::environment::Environment;
 use crate::refusal::Refusal;
 use contents::{Contents, handing_over};
 use device::Device;
 
-/// The one file of a drive, in its directory.
+/// The first data file of a drive, in its directory.
 pub const DATA_FILE: &str = "basalt.data";
 /// Says in an empty directory that the drive that stood there is gone for good.
 pub const GIVEN_UP_FILE: &str = "basalt.replace";
-/// Share of a file system's free space that its drives may take, in percent: it needs some itself.
-pub const SPACE_PERCENT: u64 = 95;
+/// The least that `BASALT_FILE_SIZE_MAX` may say.
+const FILE_BYTES_MIN: u64 = 16 << 20;
 
 /// What is wrong with a drive, and what to do about it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,6 +73,8 @@ pub struct Drive {
     pub sharing: usize,
     /// What the drive holds and can grow to, as its share.
     pub space_bytes: u64,
+    /// The operator's limit for each of its data files.
+    pub file_max: Option<BlockCount>,
     /// Its directory was missing, and made by this start.
     pub made: bool,
     pub terms: Terms,
@@ -84,6 +89,19 @@ pub struct Terms {
     /// of their own it is a mount point without its mount, and filling it would put a drive's data
     /// on the root file system.
     pub may_be_on_root: bool,
+}
+
+/// The operator's limit for each data file.
+pub(crate) fn file_max(environment: &Environment) -> Result<Option<BlockCount>, Refusal> {
+    let Some(variable) = environment.get("FILE_SIZE_MAX") else { return Ok(None) };
+    match crate::memory::parse(variable.value).filter(|bytes| *bytes >= FILE_BYTES_MIN) {
+        Some(bytes) => Ok(Some(BlockCount(bytes / BLOCK_BYTES as u64))),
+        None => Err(Refusal::usage(
+            format!("{}={} cannot be understood", variable.name, variable.value),
+            "it is not a size of 16MiB or more",
+            "write it as 4TiB, or leave it out to use the limit of the file system",
+        )),
+    }
 }
 
 /// Takes back a directory that this start made.
@@ -113,7 +131,7 @@ impl Drive {
     fn new(path: &Path, state: State, device: u64, allow_buffered: bool) -> Self {
         let terms = Terms { allow_buffered, may_be_on_root: true };
         let path = path.to_path_buf();
-        Self { path, state, device, sharing: 0, space_bytes: 0, made: false, terms }
+        Self { path, state, device, sharing: 0, space_bytes: 0, file_max: None, made: false, terms }
     }
 
     fn refuse(&mut self, fault: Fault) {
@@ -489,10 +507,12 @@ fn share_space(drives: &mut [Drive]) {
         if device::is_meant(&drive.path) {
             continue;
         }
-        let held = fs::metadata(drive.path.join(DATA_FILE)).map_or(0, |file| file.len());
+        let first = drive.path.join(DATA_FILE);
+        let further = further_files(&first).into_iter().flatten().map(|(_, path)| path);
+        let held = further.chain([first]).flat_map(fs::metadata).map(|file| file.len()).sum();
         let free =
             rustix::fs::statvfs(&drive.path).map_or(0, |space| space.f_bavail * space.f_frsize);
-        drive.space_bytes = held + free / 100 * SPACE_PERCENT / drive.sharing as u64;
+        drive.space_bytes = capacity_bytes(held, free, drive.sharing);
     }
 }
 

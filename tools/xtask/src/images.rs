@@ -40,6 +40,9 @@ pub(crate) struct Options {
     /// A folder for the images, as server/tests/images/format-1
     #[arg(long, value_name = "FOLDER")]
     into: PathBuf,
+    /// The largest data file, as 16MiB, for drives with several
+    #[arg(long, value_name = "SIZE")]
+    file_size_max: Option<String>,
 }
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
@@ -53,7 +56,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     mount.args(["-t", "tmpfs", "-o", SPACE, "tmpfs"]).arg(place.path());
     command::output(&mut mount, LIMIT)?;
     fs::create_dir_all(&options.into).context("the folder for the images")?;
-    let made = make(&program, place.path(), &options.into);
+    let made = make(&program, place.path(), options);
     // It is busy until the last process of the server has gone; what is left of it ends with the namespace.
     let _unmounted = command::output(Command::new("umount").arg("--lazy").arg(place.path()), LIMIT);
     made?;
@@ -62,8 +65,11 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     Ok(verdict)
 }
 
-fn make(program: &Path, place: &Path, into: &Path) -> Result<()> {
+fn make(program: &Path, place: &Path, options: &Options) -> Result<()> {
+    let into = &options.into;
     let mut launch = Launch::new(program, place, Layout::FOUR)?;
+    let limit = options.file_size_max.clone();
+    launch.environment.extend(limit.map(|limit| ("BASALT_FILE_SIZE_MAX", limit)));
     launch.environment.push(("BASALT_ALLOW_BUFFERED", "on".to_owned()));
     launch.environment.push(("MINIO_KMS_SECRET_KEY", MASTER_KEY.to_owned()));
     // Answers name the owner: he is the one of the server's tests.

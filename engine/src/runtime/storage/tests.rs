@@ -282,3 +282,12 @@ fn what_waits_in_line_fails_when_the_storage_is_given_up() {
         }
     });
 }
+
+#[test]
+fn the_limit_for_a_file_is_that_of_the_file_system() {
+    let directory = directory();
+    let file = tempfile::tempfile_in(directory.path()).expect("a file");
+    let bytes = file_max(&file).bytes();
+    file.set_len(bytes).expect("it may have holes");
+    assert!(bytes + (1 << 20) == 1 << 62 || file.set_len(bytes + (1 << 20)).is_err(), "{bytes}");
+}

@@ -6,6 +6,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use basalt_engine::runtime::files::further_file_start;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};
@@ -21,6 +22,8 @@ const MINIO_DIRECTORY: &str = ".minio.sys";
 pub(super) struct Contents<'a> {
     directory: &'a Path,
     has_data: bool,
+    /// The name of one of its further data files.
+    further: Option<String>,
     /// Names that are not ours, in order.
     strays: Vec<String>,
 }
@@ -28,7 +31,7 @@ pub(super) struct Contents<'a> {
 impl<'a> Contents<'a> {
     pub(super) fn of(directory: &'a Path) -> Result<Self, Fault> {
         let unreadable = |error| unreadable(directory, &error);
-        let mut contents = Self { directory, has_data: false, strays: Vec::new() };
+        let mut contents = Self { directory, has_data: false, further: None, strays: Vec::new() };
         for entry in fs::read_dir(directory).map_err(unreadable)? {
             let entry = entry.map_err(unreadable)?;
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -37,6 +40,9 @@ impl<'a> Contents<'a> {
                 DATA_FILE if kind.is_file() => contents.has_data = true,
                 GIVEN_UP_FILE | notice::FILE if kind.is_file() => {}
                 LOST_AND_FOUND => {}
+                _ if further_file_start(DATA_FILE, &name).is_some() => {
+                    contents.further = Some(name)
+                }
                 _ => contents.strays.push(name),
             }
         }
@@ -53,6 +59,15 @@ impl<'a> Contents<'a> {
         if self.has_data {
             self.check_access(&self.directory.join(DATA_FILE), access)?;
             return Ok(State::Ours);
+        }
+        if let Some(further) = &self.further {
+            return Err(Fault::new(
+                format!("it holds {further}, a further data file of a drive, but no {DATA_FILE}"),
+                format!(
+                    "put {DATA_FILE} back; if it is lost, move the other data files elsewhere, and the \
+                     drive is healed from the rest of its set"
+                ),
+            ));
         }
         if let Some(fault) = self.foreign() {
             return Err(fault);

@@ -1,0 +1,45 @@
+//! The step from one data file to several. A release that knows only one file would miss what stands in the others,
+//! so the superblock takes a format that such a release refuses before the storage makes its second file.
+
+use super::Drive;
+use crate::error::{Error, Result};
+use crate::seam::{Runtime, Storage};
+use crate::superblock::{self, Copies};
+use crate::units::{BlockCount, BlockIndex};
+
+impl<R: Runtime, S: Storage> Drive<R, S> {
+    /// Grows the storage to `length`.
+    pub(super) async fn grow_to(&self, length: BlockCount) -> Result<()> {
+        let has_several = self.state.borrow().superblock.files.are_several;
+        if !has_several && length > self.storage.first_file_max() {
+            self.allow_several_files().await.inspect_err(|error| self.fence(error.clone()))?;
+        }
+        self.storage.grow(length).await
+    }
+
+    /// Rewrites the superblock that stands on the drive. No checkpoint can do this: it may be waiting for the growth.
+    async fn allow_several_files(&self) -> Result<()> {
+        let _turn = self.superblock_turn.lock().await;
+        self.journal.check()?;
+        let sequence = self.state.borrow().superblock.sequence;
+        let salt = self.state.borrow().superblock.salt;
+        let copies = Copies::read(&*self.storage).await?;
+        let own = copies.chosen().filter(|found| (found.sequence, found.salt) == (sequence, salt));
+        let mut next =
+            own.cloned().ok_or(Error::Corrupt { what: "the superblock", at: BlockIndex(0) })?;
+        // As at a checkpoint: a new superblock must not make an overwritten drive pass for whole.
+        self.check_superblock(next.drive).await?;
+        (next.sequence, next.files.are_several) = (sequence + 1, true);
+        superblock::write(&*self.storage, &next).await?;
+        let superblock = &mut self.state.borrow_mut().superblock;
+        (superblock.sequence, superblock.files.are_several) = (next.sequence, true);
+        tracing::info!(
+            set = next.set.0,
+            position = next.position,
+            "drive continues in a further data file and has format {} now: releases that know only one \
+             data file refuse it",
+            next.stored_format()
+        );
+        Ok(())
+    }
+}
