@@ -322,6 +322,17 @@ impl Copies {
         Ok(Self { copies, written })
     }
 
+    /// The copies in the blocks before [`REGION_END`], for a caller that only wants to know which drive this is.
+    pub fn in_region(region: &[u8]) -> Self {
+        let block = |copy: usize| {
+            region.chunks(BLOCK_BYTES).nth(COPIES[copy].0 as usize).unwrap_or_default()
+        };
+        Self {
+            copies: std::array::from_fn(|copy| Superblock::decode(block(copy), copy)),
+            written: std::array::from_fn(|copy| block(copy).iter().any(|&byte| byte != 0)),
+        }
+    }
+
     /// The content that counts: the newest that two copies share.
     pub fn chosen(&self) -> Option<&Superblock> {
         let whole = self.copies.iter().flatten();

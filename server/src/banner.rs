@@ -238,6 +238,7 @@ mod tests {
             made: false,
             space_bytes: 1 << 40,
             file_max: None,
+            label: None,
             terms: Terms { allow_buffered: false, may_be_on_root: false },
         };
         let this = NodeIndex(0);

@@ -5,6 +5,7 @@
 //! let requests finish, close the drives. `owners` says which core has which drive.
 
 mod alone;
+mod arranging;
 pub mod bay;
 pub mod comparison;
 mod console;
@@ -179,7 +180,7 @@ pub fn run(
 ) -> Result<Ended, StartFailure> {
     let signals = Arc::new(Signals::block().map_err(StartFailure::Signals)?);
     check_address(config.address)?;
-    let Some(plan) = form(&config, &signals)? else { return Ok(Ended::ForGood) };
+    let Some((config, plan)) = form(&config, &signals)? else { return Ok(Ended::ForGood) };
     let ending = Ending::default();
     let cores = config.cores;
     let (outbox, inlets) = outbox::<Envelope>(cores, QUEUE_MESSAGES);
@@ -272,14 +273,20 @@ fn check_address(address: SocketAddr) -> Result<(), StartFailure> {
 }
 
 /// Examines the drives and forms what is new, on a core of its own; with the other nodes, where there are
-/// any. `None` when the node was told to stop before that was done.
-fn form(config: &NodeConfig, signals: &Arc<Signals>) -> Result<Option<Plan>, StartFailure> {
+/// any. `None` when the node was told to stop before that was done. The configuration comes back with each path at
+/// the seat of its drive.
+fn form(
+    config: &NodeConfig,
+    signals: &Arc<Signals>,
+) -> Result<Option<(NodeConfig, Plan)>, StartFailure> {
     let (sender, receiver) = mpsc::channel();
     let (config, signals) = (Arc::new(config.clone()), Arc::clone(signals));
     let options = Options::new(1, config.arena_bytes.min(64 << 20));
     let running = start(&options, move |runtime| {
         let (config, signals, sender) = (Arc::clone(&config), Arc::clone(&signals), sender.clone());
         async move {
+            let mut config = NodeConfig::clone(&config);
+            arranging::arrange(&runtime, &mut config).await;
             let formed = match &config.cluster {
                 None => alone::form(&runtime, &config).await.map(Some),
                 Some(cluster) => {
@@ -291,8 +298,12 @@ fn form(config: &NodeConfig, signals: &Arc<Signals>) -> Result<Option<Plan>, Sta
                     }
                 }
             };
+            let labelled = |plan: Plan| {
+                arranging::label(&mut config, plan.deployment);
+                (config, plan)
+            };
             // The receiver waits for exactly this.
-            let _ = sender.send(formed);
+            let _ = sender.send(formed.map(|plan| plan.map(labelled)));
         }
     })?;
     let formed = receiver.recv();

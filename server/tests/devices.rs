@@ -142,6 +142,20 @@ fn devices_serve_are_replaced_and_inspected() {
 }
 
 #[test]
+fn devices_that_changed_their_names_are_used() {
+    let Some(devices) = loops::<2>() else { return };
+    let folder = folder();
+    let server = Server::on(folder.path(), &[&devices[0].path, &devices[1].path]);
+    server.client.put("/photos", b"");
+    server.client.put("/photos/one", b"kept");
+    server.running.stop();
+    let mut server = Server::on(folder.path(), &[&devices[1].path, &devices[0].path]);
+    server.await_line("drives have changed places");
+    assert_eq!(server.client.get("/photos/one"), b"kept");
+    server.client.put("/photos/two", b"both drives are needed for this");
+}
+
+#[test]
 fn what_is_foreign_is_left_as_it_is_and_the_remedy_works() {
     let Some([device]) = loops() else { return };
     let folder = folder();

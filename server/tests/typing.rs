@@ -187,16 +187,16 @@ fn drives_in_another_order_find_their_credentials() {
 }
 
 #[test]
-fn drives_in_another_order_are_told_their_places_and_lose_nothing() {
+fn drives_in_another_order_are_used_in_their_places() {
     let place = tempfile::tempdir().unwrap();
     let place = &place.path().canonicalize().unwrap();
     serve(place, &["a", "b", "c", "d"], &ROOT, put);
-    let said = serve(place, &["b", "c", "a", "d"], &ROOT, |_| {});
+    let said = serve(place, &["b", "c", "a", "d"], &ROOT, get);
     assert_says(
         &said.replace(&format!("{}/", place.display()), ""),
-        &[": b belongs where c is; c belongs where a is; a belongs where b is. "],
+        &[": b has the drive of c; c has the drive of a; a has the drive of b\n"],
     );
-    assert!(!serve(place, &["a", "b", "c", "d"], &ROOT, get).contains("another order"));
+    assert!(!serve(place, &["a", "b", "c", "d"], &ROOT, get).contains("changed places"));
 }
 
 #[test]

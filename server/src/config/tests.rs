@@ -231,6 +231,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
             made: false,
             space_bytes,
             file_max: None,
+            label: None,
             terms: Terms { allow_buffered: false, may_be_on_root: false },
         })
         .collect();

@@ -5,7 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use basalt_engine::Error;
@@ -15,6 +15,7 @@ use basalt_engine::runtime::files::{DriveStorage, Growth, further_files};
 use basalt_engine::seam::{Aside, Clock, Spawn, Storage, WriteSync};
 use basalt_engine::superblock::Copies;
 use basalt_engine::units::{BlockCount, DriveIndex};
+use futures_util::future::{Either, join_all, select};
 
 use super::drives::device::{self, Device};
 use super::drives::{self, DATA_FILE, Drive, Fault, GIVEN_UP_FILE, State};
@@ -26,6 +27,8 @@ use super::notice;
 /// How long a killed process may take to let its files go.
 pub(super) const DYING_PROCESS: Duration = Duration::from_secs(4);
 pub(super) const LOCK_LOOK: Duration = Duration::from_millis(20);
+/// A path that does not answer within this has no drive that could be used.
+const SEARCH_PATIENCE: Duration = Duration::from_secs(5);
 
 pub struct LocalBay {
     runtime: GlommioRuntime,
@@ -34,11 +37,19 @@ pub struct LocalBay {
     lock: RefCell<Option<File>>,
     /// The drive that was opened here last had a file system of its own.
     was_mounted: Cell<bool>,
+    /// The other path at which this seat's drive was last found.
+    moved_to: RefCell<Option<PathBuf>>,
 }
 
 impl LocalBay {
     pub fn new(runtime: GlommioRuntime, place: Drive) -> Self {
-        Self { runtime, place, lock: RefCell::new(None), was_mounted: Cell::new(false) }
+        Self {
+            runtime,
+            place,
+            lock: RefCell::new(None),
+            was_mounted: Cell::new(false),
+            moved_to: RefCell::new(None),
+        }
     }
 
     fn growth(&self) -> Growth {
@@ -71,6 +82,36 @@ impl LocalBay {
             let reason = format!("no thread can be begun to look at it: {error}");
             Err(refused(&self.place.path, reason, "Check the limits of this process"))
         })
+    }
+
+    /// Refuses to format this place for a drive that has moved to another path since the node started.
+    async fn check_not_moved(&self) -> Result<(), Error> {
+        let Some(label) = &self.place.label else { return Ok(()) };
+        let find_at = async |path: &PathBuf| {
+            let (label, at) = (label.clone(), path.clone());
+            let read = std::pin::pin!(self.runtime.aside(move || label.is_at(&at)));
+            let patience = std::pin::pin!(self.runtime.sleep(SEARCH_PATIENCE));
+            matches!(select(read, patience).await, Either::Left((Ok(true), _)))
+                .then(|| path.clone())
+        };
+        // This is asked every second while the drive is elsewhere: the other paths are not read each time.
+        let mut found = match self.moved_to.take() {
+            Some(known) => find_at(&known).await,
+            None => None,
+        };
+        if found.is_none() {
+            let others = label.paths.iter().filter(|path| **path != self.place.path);
+            found = join_all(others.map(find_at)).await.into_iter().flatten().next();
+        }
+        let Some(path) = found else { return Ok(()) };
+        let reason =
+            format!("it is empty, and is not formatted: its drive is at {} now", path.display());
+        self.moved_to.replace(Some(path));
+        Err(refused(
+            &self.place.path,
+            reason,
+            "Restart this node to use the drive there, or move it back",
+        ))
     }
 
     async fn take_lock(&self) -> Result<(), Error> {
@@ -222,6 +263,7 @@ impl Bay for LocalBay {
     }
 
     async fn create(&self) -> Result<DriveStorage, Error> {
+        self.check_not_moved().await?;
         if self.is_device().await? {
             let storage = self.open_device().await?;
             storage

@@ -9,6 +9,7 @@
 
 mod contents;
 pub mod device;
+mod label;
 pub mod unmounted;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use crate::environment::Environment;
 use crate::refusal::Refusal;
 use contents::{Contents, handing_over};
 use device::Device;
+pub use label::Label;
 
 /// The first data file of a drive, in its directory.
 pub const DATA_FILE: &str = "basalt.data";
@@ -78,6 +80,8 @@ pub struct Drive {
     /// Its directory was missing, and made by this start.
     pub made: bool,
     pub terms: Terms,
+    /// Of the drive that belongs here, once the node knows its deployment.
+    pub label: Option<Label>,
 }
 
 /// What is accepted of a directory, for as long as the node runs.
@@ -131,7 +135,17 @@ impl Drive {
     fn new(path: &Path, state: State, device: u64, allow_buffered: bool) -> Self {
         let terms = Terms { allow_buffered, may_be_on_root: true };
         let path = path.to_path_buf();
-        Self { path, state, device, sharing: 0, space_bytes: 0, file_max: None, made: false, terms }
+        Self {
+            path,
+            state,
+            device,
+            sharing: 0,
+            space_bytes: 0,
+            file_max: None,
+            made: false,
+            label: None,
+            terms,
+        }
     }
 
     fn refuse(&mut self, fault: Fault) {

@@ -20,6 +20,7 @@
 //! A node of several asks the others again and again, and calls [`decide`] with what it knows then, until
 //! the answer is not to wait. A node alone knows everything at once ([`plan`]).
 
+pub mod arrangement;
 mod hindrance;
 
 use std::collections::BTreeSet;
@@ -428,8 +429,8 @@ fn deployment(found: &[Vec<Found>]) -> Result<DeploymentId, Refusal> {
 
 type Seat = (DeploymentId, SetIndex, DriveIndex);
 
-/// Of each drive of the deployment that stands at another seat than its own: where it is, and where it belongs, by the
-/// `names` of the seats.
+/// Of each drive of the deployment that [`arrangement`] could not give its own seat: where it is, and where it belongs,
+/// by the `names` of the seats.
 pub fn misplaced(found: &[Vec<Found>], plan: &Plan, names: &[Vec<String>]) -> Vec<String> {
     let name = |set: SetIndex, position: DriveIndex| {
         names.get(usize::from(set.0))?.get(usize::from(position.0))
@@ -460,7 +461,7 @@ fn step((deployment, set, position): Seat, found: &Found, map: &SetMap) -> Step 
         Found::Ours(identity) if (identity.set, identity.position) != (set, position) => {
             Step::Refuse(format!(
                 "this drive belongs to set {}, place {}; here should be set {}, place {}. \
-                 Put the drives back in the order of the command line",
+                 Put it into the node that has that place, or take it out if that place has its drive",
                 identity.set.0, identity.position.0, set.0, position.0
             ))
         }

@@ -468,8 +468,8 @@ pub(super) fn tell_misplaced(config: &NodeConfig, found: &[Vec<Found>], plan: &P
     let misplaced = formation::misplaced(found, plan, &config.names);
     if !misplaced.is_empty() {
         tracing::error!(
-            "drives are in another order than at their first start, and stay down, untouched: {}. \
-             Put that right on the command line, or in the mounts",
+            "drives belong to another node, or to a place that has its drive already. They stay offline \
+             and are not written to: {}. Move them to their node, or take them out",
             misplaced.join("; ")
         );
     }

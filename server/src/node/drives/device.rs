@@ -162,7 +162,7 @@ pub fn emptying(path: &Path) -> String {
 }
 
 /// Past the kernel's cache, which may have what the device does not any more.
-fn direct(flags: OFlags) -> OpenOptions {
+pub(super) fn direct(flags: OFlags) -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).custom_flags((flags | OFlags::DIRECT).bits().cast_signed());
     options

@@ -1,0 +1,76 @@
+//! Which of a node's paths serves which of its seats. Device names change with a reboot, and mounts with them, so the
+//! superblock of a drive decides and not the order of the command line. A pure function of what was found.
+//!
+//! Drives change seats only within their node. A path without a drive of this deployment gets a seat that no drive
+//! claims, so an empty path is never formatted for a drive that is at another path.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
+
+use super::{Found, Identity, identities, is_member, newest_map, places};
+
+pub type Seat = (SetIndex, DriveIndex);
+
+/// The path that the command line names for the seat `from` serves the seat `to`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Move {
+    pub from: Seat,
+    pub to: Seat,
+    /// The path has that seat's drive. Otherwise it takes a seat that is left over.
+    pub has_drive: bool,
+}
+
+/// The paths that serve another seat than their own. `found` is by set, then by position, with [`Found::Unreached`] at
+/// the seats of other nodes. Every seat of this node has exactly one path afterwards.
+pub fn moves(found: &[Vec<Found>]) -> Vec<Move> {
+    let drives = of_main_deployment(found);
+    let fits = |identity: &Identity| {
+        let set = found.get(usize::from(identity.set.0));
+        set.is_some_and(|set| set.len() == identity.map.drives.len())
+    };
+    // The command line describes other sets: formation refuses it, and says why.
+    if !drives.iter().all(|(_, identity)| fits(identity)) {
+        return Vec::new();
+    }
+    // The paths of a pool that is being added take no part: a drive among them is a mistake in the arguments.
+    let known_sets = drives.iter().map(|(_, identity)| identity.sets.formed).max();
+    let known_sets = known_sets.filter(|sets| *sets > 0).unwrap_or(u16::MAX);
+    let own =
+        places(found).filter(|(set, _, found)| **found != Found::Unreached && set.0 < known_sets);
+    let seats: Vec<Seat> = own.map(|(set, position, _)| (set, position)).collect();
+
+    let mut claims: Vec<_> = drives
+        .iter()
+        .map(|(from, identity)| (*from, (identity.set, identity.position), identity))
+        .filter(|(from, to, _)| seats.contains(from) && seats.contains(to))
+        .collect();
+    // Of two drives for one seat, the one that the newest map names wins; of two copies the newer, then the one in place.
+    claims.sort_by_key(|(from, to, identity)| {
+        let is_named = is_member(identity, newest_map(found, identity.set, identity.deployment));
+        (identity.is_of_formed_set(), is_named, identity.map.epoch, from == to)
+    });
+    let path_of: BTreeMap<Seat, Seat> = claims.iter().map(|(from, to, _)| (*to, *from)).collect();
+
+    let is_claimed = |seat: &&Seat| path_of.contains_key(seat);
+    let is_used = |seat: &&Seat| path_of.values().any(|from| from == *seat);
+    let displaced = seats.iter().filter(|seat| is_claimed(seat) && !is_used(seat));
+    let vacated = seats.iter().filter(|seat| is_used(seat) && !is_claimed(seat));
+    let left =
+        displaced.zip(vacated).map(|(from, to)| Move { from: *from, to: *to, has_drive: false });
+    let claimed = path_of.iter().map(|(to, from)| Move { from: *from, to: *to, has_drive: true });
+    let mut moves: Vec<Move> = claimed.chain(left).filter(|it| it.from != it.to).collect();
+    moves.sort_by_key(|it| it.from);
+    moves
+}
+
+/// The drives of the deployment that has most of them here, each with its seat on the command line.
+fn of_main_deployment(found: &[Vec<Found>]) -> Vec<(Seat, &Identity)> {
+    let mut counts: BTreeMap<DeploymentId, usize> = BTreeMap::new();
+    for (_, _, identity) in identities(found) {
+        *counts.entry(identity.deployment).or_default() += 1;
+    }
+    let most = counts.values().max();
+    let main = identities(found).filter(|(_, _, it)| counts.get(&it.deployment) == most);
+    main.map(|(set, position, identity)| ((set, position), identity)).collect()
+}
