@@ -31,6 +31,8 @@ use crate::veil::{Veils, veiled_keys};
 
 /// A frame has so much of a manifest, at most, for each block of a segment: 256 KiB as a rule.
 const MANIFEST_BYTES_PER_BLOCK: usize = 16;
+/// A frame of the copy fills its block, also where segments are so short that those of the manifest do not.
+const COPY_FRAME_BYTES_MIN: usize = 4000;
 /// With so many segments free for objects, one for the copy of the manifest does not matter.
 const AMPLE_SEGMENTS: u64 = 32;
 /// Garbage that is worth a checkpoint where none came for a while: rows, and blocks.
@@ -211,20 +213,22 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         superblock.format = FORMAT;
         let runs = self.state.borrow().index.tree.runs().encode();
-        let first = self.write_chain(Stream::Index, checkpoint, &runs, frames).await?;
+        let [most, most_of_copy] = self.state.borrow().manifest_bytes_of_frames();
+        let first = self.write_chain(Stream::Index, most, checkpoint, &runs, frames).await?;
         let stream = self.state.borrow().stream_of_manifest_copy();
-        Ok((first, Some(self.write_chain(stream, checkpoint, &runs, frames).await?)))
+        Ok((first, Some(self.write_chain(stream, most_of_copy, checkpoint, &runs, frames).await?)))
     }
 
-    /// Writes one copy of a manifest, from its end to its beginning.
+    /// Writes one copy of a manifest, from its end to its beginning, with at `most` so many bytes in a frame.
     async fn write_chain(
         self: &Rc<Self>,
         stream: Stream,
+        most: usize,
         checkpoint: u64,
         mut rest: &[u8],
         frames: &mut Vec<Extent>,
     ) -> Result<ManifestPlace> {
-        let (most, mut next) = (self.state.borrow().manifest_bytes_of_frame(), None);
+        let mut next = None;
         loop {
             let part;
             (rest, part) = rest.split_at(rest.len().saturating_sub(most));
@@ -273,8 +277,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 }
 
 impl State {
-    fn manifest_bytes_of_frame(&self) -> usize {
-        MANIFEST_BYTES_PER_BLOCK * self.segments.segment_length().0 as usize
+    /// For the manifest, and for its copy.
+    fn manifest_bytes_of_frames(&self) -> [usize; 2] {
+        let most = MANIFEST_BYTES_PER_BLOCK * self.segments.segment_length().0 as usize;
+        [most, most.max(COPY_FRAME_BYTES_MIN)]
     }
 
     /// The copy goes into another segment than the manifest, so that one bad region does not take both. A drive that is
@@ -287,9 +293,9 @@ impl State {
 
     /// Of both copies of the next manifest, less one frame of each.
     pub(super) fn manifest_blocks(&self) -> BlockCount {
-        let most = self.manifest_bytes_of_frame();
-        let frames = (self.index.tree.runs().encoded_bytes() / most) as u64;
-        BlockCount(2 * frames * frame_blocks(most).0)
+        let bytes = self.index.tree.runs().encoded_bytes();
+        let blocks = |most| (bytes / most) as u64 * frame_blocks(most).0;
+        BlockCount(self.manifest_bytes_of_frames().map(blocks).iter().sum())
     }
 
     fn next_checkpoint(&mut self) -> u64 {

@@ -378,7 +378,7 @@ fn an_inspection_shows_what_there_is() {
         assert_eq!(inspection.payloads(None, 10).await.expect("they are read").len(), 3);
         assert!(inspection.payload(PayloadId(2)).await.expect("it is read").is_some());
         let live: u64 = inspection.segments().iter().map(|segment| segment.live_bytes).sum();
-        assert_eq!(live, 4 * 4096 + 100 + 2 * 4096, "runs, a pack, a page and the manifest");
+        assert_eq!(live, 4 * 4096 + 100 + 3 * 4096, "runs, a pack, a page and two manifests");
     });
 }
 
