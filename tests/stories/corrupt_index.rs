@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::drive::inspect::Inspection;
+use basalt_engine::format::Extent;
 use basalt_engine::request::Reply;
 use basalt_engine::seam::{Clock, Spawn};
-use basalt_engine::units::{BlockIndex, DriveIndex, SetIndex};
-use basalt_engine::format::Extent;
 use basalt_engine::sim::SimDisk;
+use basalt_engine::units::{BlockIndex, DriveIndex, SetIndex};
 use basalt_tests::world::inspect::{unrest, verify_indexes};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::story::{Setting, Story, tell};
