@@ -9,7 +9,7 @@ use basalt_net::mailbox::Mailbox;
 
 use super::{begin, complete, delete_all, put_part};
 use crate::node::orphans;
-use crate::node::upkeep::{self, Seats};
+use crate::node::upkeep::Seats;
 use crate::object::testing::TestStore;
 use crate::s3::testing::NOW_MS;
 use crate::s3::testing::world::{World, payloads, refused};
