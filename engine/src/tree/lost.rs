@@ -105,9 +105,8 @@ impl Tree {
                 Some(run.pieces[at.checked_sub(1)?].last.clone())
             })
         };
-        let all = page.piece.all_pages(lent).unwrap_or_default().into_iter();
-        let leaf_before =
-            all.filter(|leaf| page.is_leaf() && leaf.blocks.start < page.blocks.start).next_back();
+        let mut all = page.piece.all_pages(lent).unwrap_or_default().into_iter();
+        let leaf_before = all.rfind(|leaf| page.is_leaf() && leaf.blocks.start < page.blocks.start);
         let after = leaf_before.map(|leaf| leaf.last).or_else(piece_before).unwrap_or_default();
         self.losses.pages.insert(id_of(page), Lost { page: page.clone(), after, error });
     }
