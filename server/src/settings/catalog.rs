@@ -142,7 +142,7 @@ pub(super) const SUBSYSTEMS: &[Subsystem] = &[
             idle(
                 "delete_cleanup_interval",
                 "5m",
-                "there is no trash: what is deleted is freed at once",
+                "there is no trash: compaction reclaims deleted space",
             )
             .of(Span),
             retired("disable_odirect").of(Switch),
