@@ -23,8 +23,10 @@ fn voters(story: &Story) -> Vec<DriveId> {
 
 async fn write(story: &Story) {
     // The index takes its segments before the objects do.
-    story.restart().await;
     story.pass(20 * SECOND).await;
+    for (_, host) in story.shared.hosts().values() {
+        host.drive().expect("it is open").checkpoint().await.expect("all is well");
+    }
     for number in 0..OBJECTS {
         story.put(&format!("object {number}"), BYTES).await.expect("all is well");
     }
