@@ -59,10 +59,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("API_STALE_UPLOADS_CLEANUP_INTERVAL", "how often it is looked for those: 6h"),
     ("CORES", "how many the node runs: one on each processor that it may use"),
     ("MEMORY", "what the node takes, as 16GiB: half of the machine's"),
-    (
-        "FILE_SIZE_MAX",
-        "the largest data file of a drive, 16MiB or more: what its file system allows",
-    ),
+    ("FILE_SIZE_MAX", "the largest data file of a drive: what its file system allows"),
     ("SCRUB_BANDWIDTH", "MiB per second that are read of each drive to verify it, at most: 16"),
     ("SCRUB_PASS", "how long it takes to verify everything on a drive, at least: 7d"),
     ("HEAL_BITROTSCAN", "the same where SCRUB_PASS is not set: on, off, or months, as 12m"),
