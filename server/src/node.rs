@@ -424,6 +424,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     futures_util::join!(shards, join_all(door.iter().map(Door::drain)));
     last.settle_webhooks().await;
     stopping.await_others().await;
+    door.iter().for_each(Door::close_to_peers);
     join_all(hosts.values().map(|host| host.close())).await;
 }
 

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use basalt_net::link::Stream;
 use basalt_net::reach::Reach;
 use basalt_net::service;
 use basalt_net::wire::handshake::Identity;
+use futures_channel::oneshot::{self, Receiver, Sender};
+use futures_util::future::{Either, FutureExt, Shared, select};
 
 use super::memory::Allowance;
 use super::peering::{Caller, Serving};
@@ -48,6 +51,9 @@ pub(super) struct Door<F> {
     peers: Option<ForPeers>,
     acceptor: Option<Acceptor>,
     stopped: F,
+    /// The connections of peers end when this sender is dropped.
+    serves_peers: Rc<Cell<Option<Sender<()>>>>,
+    peers_closed: Shared<Receiver<()>>,
     clients: Rc<Cell<usize>>,
     buffers: Allowance,
 }
@@ -65,7 +71,20 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
         let acceptor = acceptor.map_err(std::io::Error::other)?;
         let (runtime, clients) = (runtime.clone(), Rc::default());
         let buffers = Allowance::of(config.connections_bytes);
-        Ok(Self { runtime, server, peers, acceptor, stopped, clients, buffers })
+        let (serves_peers, peers_closed) = oneshot::channel();
+        let (serves_peers, peers_closed) =
+            (Rc::new(Cell::new(Some(serves_peers))), peers_closed.shared());
+        Ok(Self {
+            runtime,
+            server,
+            peers,
+            acceptor,
+            stopped,
+            serves_peers,
+            peers_closed,
+            clients,
+            buffers,
+        })
     }
 
     /// Listens for clients, and for peers unless they have an address of their own.
@@ -179,12 +198,22 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
         let ForPeers { identity, reach, credit_bytes, serving } = peers;
         let identity = reach.narrow(identity);
         let runtime = self.runtime.clone();
-        let (peer, ended) =
-            service::serve(runtime, stream, identity, credit_bytes, serving, untrusted).await;
+        let served =
+            pin!(service::serve(runtime, stream, identity, credit_bytes, serving, untrusted));
+        let Either::Right(((peer, ended), _)) = select(self.peers_closed.clone(), served).await
+        else {
+            return;
+        };
         match (peer, ended) {
             (Some(peer), ended) => tracing::debug!(?peer, %ended, "a peer's connection ended"),
             (None, ended) => tracing::warn!(%ended, "a node was refused as a peer"),
         }
+    }
+
+    /// Ends the connections of peers, before the drives are closed. A peer waits for a node that is not connected, but
+    /// takes the refusal of a closed drive as final.
+    pub(super) fn close_to_peers(&self) {
+        self.serves_peers.take();
     }
 
     /// Waits until the connections of clients are closed, but not for ever.
