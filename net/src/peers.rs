@@ -117,6 +117,8 @@ enum State<R: Runtime> {
 /// A lane while it is connected.
 struct Up<R: Runtime> {
     link: Link<R>,
+    /// The node would refuse every request to a drive. It ends this connection when it has started.
+    is_starting: bool,
     credit_bytes: u64,
     /// Of what was sent and not answered.
     owed_bytes: u64,
@@ -301,7 +303,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         let link = Link::new(self.shared.runtime.clone(), agreed.version);
         let _connected = self.shared.reach.connected(node);
         let line = self.line(node, lane);
-        *line.state.borrow_mut() = State::Up(Up::new(link.clone(), agreed.credit_bytes));
+        *line.state.borrow_mut() = State::Up(Up::new(link.clone(), agreed));
         line.look();
         self.tell_connected(node, lane);
         let take = |frame| match &mut *line.state.borrow_mut() {
@@ -378,6 +380,7 @@ impl<R: Runtime> Line<R> {
 
     fn ask(&self, ask: Waiting) {
         let reason = match &mut *self.state.borrow_mut() {
+            State::Up(up) if up.is_starting => "its node is starting",
             State::Up(up) if !up.is_suspect() => return up.ask(ask),
             State::Up(_) => "its node is silent",
             State::Down => "its node is not connected",
@@ -411,6 +414,7 @@ impl<R: Runtime> Line<R> {
     fn look(&self) {
         self.note_return();
         let unsent = match &mut *self.state.borrow_mut() {
+            State::Up(up) if up.is_starting && !up.is_suspect() => VecDeque::new(),
             State::Up(up) if !up.is_suspect() => {
                 self.looks_away.set(0);
                 self.held.take().into_iter().for_each(|ask| up.ask(ask));
@@ -427,10 +431,11 @@ impl<R: Runtime> Line<R> {
 }
 
 impl<R: Runtime> Up<R> {
-    fn new(link: Link<R>, credit_bytes: u32) -> Self {
+    fn new(link: Link<R>, agreed: Agreed) -> Self {
         Self {
             link,
-            credit_bytes: u64::from(credit_bytes),
+            is_starting: agreed.is_starting,
+            credit_bytes: u64::from(agreed.credit_bytes),
             owed_bytes: 0,
             tickets: BTreeMap::new(),
             next_ticket: 0,

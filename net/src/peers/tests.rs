@@ -129,7 +129,7 @@ struct SimDial {
     network: Rc<Network>,
     server: SimRuntime,
     service: Rc<Drives>,
-    theirs: Identity,
+    theirs: Rc<RefCell<Identity>>,
 }
 
 impl Dial for SimDial {
@@ -147,7 +147,7 @@ impl Dial for SimDial {
         }
         self.network.dialed.set(self.network.dialed.get() + 1);
         let (here, there) = SimStream::pair(&self.network);
-        let identity = self.theirs.clone();
+        let identity = self.theirs.borrow().clone();
         let serving =
             service::serve(self.server.clone(), there, identity, CREDIT, self.service.clone(), ());
         self.server.spawn(serving.map(|_| ()));
@@ -252,7 +252,7 @@ fn world(simulation: &Simulation, theirs: Identity) -> World {
         network: network.clone(),
         server: server.clone(),
         service: Rc::new(service),
-        theirs,
+        theirs: Rc::new(RefCell::new(theirs)),
     };
     let reach = Reach::new(2);
     let peers = Peers::new(client.clone(), dial.clone(), identity(0), reach.clone(), false);
@@ -458,6 +458,29 @@ fn who_needs_a_node_waits_until_it_is_back() {
             let waited = clock.now().since(asked);
             assert!(waited < GIVEN_UP_AFTER, "{waited:?}");
         });
+    });
+}
+
+/// A node that starts takes connections before it has opened its drives, and ends them when it serves.
+#[test]
+fn a_needed_request_is_held_while_the_node_is_starting() {
+    let simulation = Simulation::new(1);
+    let world = Rc::new(world(&simulation, Identity { deployment: None, ..identity(1) }));
+    simulation.block_on(&world.client.clone(), async move {
+        let clock = world.client.clone();
+        clock.sleep(Duration::from_millis(200)).await;
+        assert_eq!(world.ask(1).await, 0, "nothing is sent to its drives");
+        assert!(world.peers.call(NodeIndex(1), &Call::Describe).await.is_some());
+        let starting = async {
+            clock.sleep(Duration::from_secs(1)).await;
+            world.network.cut_ppm.set(1_000_000);
+            clock.sleep(Duration::from_millis(600)).await;
+            world.dial.theirs.replace(identity(1));
+            world.network.cut_ppm.set(0);
+        };
+        let insisting = async { (world.insist(2).await, world.dial.theirs.borrow().deployment) };
+        let ((), answered) = futures_util::join!(starting, insisting);
+        assert_eq!(answered, (3, identity(1).deployment));
     });
 }
 

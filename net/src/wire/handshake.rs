@@ -300,6 +300,8 @@ pub struct Agreed {
     pub version: u8,
     /// Bytes that the connecting side may have sent and not have had answered.
     pub credit_bytes: u32,
+    /// The other node names no deployment: it answers calls about its start, and no request to a drive.
+    pub is_starting: bool,
 }
 
 impl Connecting {
@@ -350,7 +352,14 @@ impl Proving {
         let hello = Hello::decode(&self.hello).expect("our own");
         let credit_bytes = u32::from_le_bytes(welcome[4..8].try_into().expect("four"));
         let lane = lane_of(hello.lane)?;
-        Ok(Agreed { peer: NodeIndex(hello.to), lane, version: self.version, credit_bytes })
+        let is_starting = Hello::decode(&self.challenge)?.deployment == 0;
+        Ok(Agreed {
+            peer: NodeIndex(hello.to),
+            lane,
+            version: self.version,
+            credit_bytes,
+            is_starting,
+        })
     }
 }
 
@@ -381,7 +390,7 @@ impl Accepting {
             (answer.version_oldest, answer.version) = (version.into(), version.into());
             said.differs(&identity, wall_ms)?;
             let (peer, lane) = (NodeIndex(said.from), lane_of(said.lane)?);
-            Ok(Agreed { peer, lane, version, credit_bytes })
+            Ok(Agreed { peer, lane, version, credit_bytes, is_starting: said.deployment == 0 })
         });
         answer.refusal = agreed.as_ref().err().map_or(0, Refusal::code);
         let challenge = answer.encode();
@@ -462,6 +471,7 @@ mod tests {
             lane: Lane::Payload,
             version: VERSION,
             credit_bytes: 1000,
+            is_starting: false,
         };
         assert_eq!(one, Ok(agreed));
         assert_eq!(two, Ok(Agreed { peer: NodeIndex(0), ..agreed }));
