@@ -179,7 +179,7 @@ fn replicas_expire() {
 }
 
 /// Everything is sent to one target.
-pub fn replication_rules() -> replication::Rules {
+pub(crate) fn replication_rules() -> replication::Rules {
     replication::Rules(vec![replication::Rule {
         id: "all".to_owned(),
         is_enabled: true,

@@ -28,7 +28,7 @@ impl Source for Delaying<'_> {
     fn finish(&mut self, _sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
         let (wire, slow) = (self.0.machine.wires.wire.clone(), 2 * SECOND..SECOND * 21 / 10);
         wire.replace(Wire { slow_ppm: self.1, slow, ..Wire::sound() });
-        self.0.world.schedule(Duration::from_micros(1), move || drop(wire.replace(Wire::sound())));
+        self.0.world.schedule(Duration::from_micros(1), move || *wire.borrow_mut() = Wire::sound());
         Ok(Vec::new())
     }
 }

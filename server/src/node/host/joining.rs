@@ -36,7 +36,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         let here = (self.deployment, self.set, self.position);
         if (identity.deployment, identity.set, identity.position) != here {
             return Err(format!(
-                "it belongs to deployment {}, set {}, place {}",
+                "it belongs to deployment {}, set {}, place {}. If drives changed places, restart this node",
                 identity.deployment, identity.set.0, identity.position.0
             ));
         }
