@@ -147,7 +147,7 @@ fn possibly_chosen_off_by_one() {
 fn drives_that_are_neither_scrubbed_nor_compared() {
     let wrong = (0..20).map(|seed| basalt_tests::world::decay::run(seed, false));
     let unmended = wrong.filter(|wrong| !wrong.is_empty()).count();
-    assert!(unmended > 15, "{unmended} of 20 seeds were whole again by themselves");
+    assert!(unmended > 15, "only {unmended} of 20 seeds stayed damaged");
 }
 
 #[test]
@@ -557,12 +557,14 @@ fn healing_that_waits_for_clients_to_pause() {
 
 #[test]
 fn a_restored_drive_that_is_trusted() {
-    // Drives never get the watermarks of others.
-    let unpublished = lying_requests(|_, _, request| match request {
-        Request::Learn { key, .. } if Watermark::is_key(&key) => Request::Status,
+    // No drive reports a watermark.
+    let hidden = lying_requests(|_, _, request| match request {
+        Request::Digest { key, payload } if Watermark::is_key(&key) => {
+            Request::Digest { key: Key::new(key.space(), key.bucket(), b"no such key"), payload }
+        }
         other => other,
     });
-    find_in_scenario("a restored drive that is trusted", unpublished, Scenario::Restore);
+    find_in_scenario("a restored drive that is trusted", hidden, Scenario::Restore);
 }
 
 #[test]

@@ -136,6 +136,7 @@ fn run(state: State) -> Latencies {
         frames: false,
         mends: false,
         purge_pause: None,
+        compare_interval: basalt_server::node::comparison::INTERVAL,
         eviction: Default::default(),
         lost_after: Duration::from_secs(3600),
         upload_rest: None,

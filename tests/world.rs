@@ -255,6 +255,7 @@ fn machine(
         quorums,
         frames: options.frames,
         mends: true,
+        compare_interval: basalt_server::node::comparison::INTERVAL,
         purge_pause: options.purge_pause,
         eviction: options.eviction,
         lost_after: options.lost_after,

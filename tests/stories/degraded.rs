@@ -60,7 +60,7 @@ fn the_least_redundant_objects_are_healed_first() {
         const ENDANGERED: usize = 40;
         let taught = Rc::new(Taught::default());
         let setting =
-            Setting { drives: 6, parity: 3, tamper: Some(taught.clone()), ..Setting::default() };
+            Setting { drives: 8, parity: 4, tamper: Some(taught.clone()), ..Setting::default() };
         tell(1, setting, async move |story: &Story| {
             let places = &story.machine.places[0];
             places[0].unplug();

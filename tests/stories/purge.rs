@@ -8,6 +8,8 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
 use basalt_server::node::purge::PAUSE;
 use basalt_server::object::error::SourceError;
+use basalt_server::object::repair::schedule::Schedule;
+use basalt_server::object::repair::watermark::Watermark;
 use basalt_server::object::{
     Checksum, Claims, Condition, Deletion, Error, Exempt, NewUpload, PartName, Put, Source,
     StorageClass, Sums, VersionName, Versioning,
@@ -26,7 +28,7 @@ fn hurried() -> Setting {
     Setting { purge_pause: Some(SECOND), ..Setting::default() }
 }
 
-/// Keys, shards and closed buckets of each drive.
+/// Keys, shards and closed buckets of each drive, without the watermarks and the schedule that every set has.
 async fn counts(story: &Story) -> Vec<(u64, usize, usize)> {
     let mut counts = Vec::new();
     for (_, host) in story.shared.hosts().values() {
@@ -37,7 +39,14 @@ async fn counts(story: &Story) -> Vec<(u64, usize, usize)> {
         )
         .await;
         let (Reply::Status(status), Reply::Closed(closed)) = told else { panic!("{told:?}") };
-        counts.push((status.keys, drive.payload_count(), closed.len()));
+        let mut fixed = 0;
+        let watermarks =
+            (0..drive.map().drive_count() as u8).map(|at| Watermark::key(DriveIndex(at)));
+        for key in watermarks.chain([Schedule::key()]) {
+            let reply = drive.handle(Request::Digest { key, payload: false }).await;
+            fixed += u64::from(matches!(reply, Reply::Digest(digest) if !digest.slots.is_empty()));
+        }
+        counts.push((status.keys - fixed, drive.payload_count(), closed.len()));
     }
     counts
 }

@@ -6,23 +6,30 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
+use basalt_engine::drive::Drive;
 use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::format::Stored;
 use basalt_engine::index::Place;
+use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimDisk, SimRuntime, Simulation};
+use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{BLOCK_BYTES, DriveIndex, SetIndex};
 use basalt_net::quorum::Quorums;
+use basalt_server::node::formation::{Found, Identity};
+use basalt_server::object::repair::watermark::Watermark;
 
 use super::clients::Shared;
 use super::fleet::{self, Fleet, Spread};
-use super::mailbox::{Wire, Wires};
+use super::mailbox::{SimHost, Wire, Wires};
 use super::nemesis::{Fault, Nemesis};
 use super::node::Machine;
 use super::{Options, client, come_to_rest, inspect, machine, make_buckets};
 
 /// Within this everything has to be whole again: a pass of the scrub, a comparison, and settling.
 const WHOLE_AFTER: Duration = Duration::from_secs(180);
+/// What takes a day in production: this story is about the comparison itself.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(30);
 const ROTTEN_BITS: usize = 20;
 /// Drives have written down by now whatever they wait with.
 const IDLE: Duration = Duration::from_secs(5);
@@ -48,7 +55,8 @@ pub fn run(seed: u64, mends: bool) -> Vec<String> {
         witness: shared.witness.clone(),
     });
     let machine = machine(&options, &mut prng, wires, Quorums::of);
-    let machine = Machine { mends, purge_pause: machine.purge_pause.filter(|_| mends), ..machine };
+    let purge_pause = machine.purge_pause.filter(|_| mends);
+    let machine = Machine { mends, purge_pause, compare_interval: COMPARE_INTERVAL, ..machine };
     simulation.block_on(&root, story(root.clone(), machine, shared, prng))
 }
 
@@ -91,8 +99,15 @@ async fn story(
     let (node, seat) = (machine.node_of(0, forgetful), (SetIndex(0), DriveIndex(forgetful as u8)));
     let hosts = shared.hosts();
     shared.witness.excuse(hosts[&seat].1.drive().expect("it is at rest").id());
+    let (sets, watermark) = watermark_of(&hosts[&seat].1).await;
     fleet::kill(&machine, &shared, node, false);
     disk.swap(&disk.take_recording().image_at(0, 1));
+    // It keeps its watermark, as if it had lost only its last writes: else it would be recognised when it opens.
+    let drive = Drive::open_within(runtime.clone(), disk.open(&runtime), sets, u64::MAX).await;
+    let drive = drive.expect("the snapshot opens");
+    let stored = drive.handle(watermark.request(drive.map().epoch)).await;
+    assert!(matches!(stored, Reply::Accepted { .. }), "{stored:?}");
+    drive.close().await.expect("it closes");
     let rotten = (forgetful + 1 + prng.index(places.len() - 1)) % places.len();
     let disk = places[rotten].disk().expect("it was formatted");
     rot_payload(&runtime, &mut prng, &disk).await;
@@ -107,6 +122,16 @@ async fn story(
         }
         runtime.sleep(IDLE).await;
     }
+}
+
+/// The watermark of a drive, and the number of sets that it is opened with.
+async fn watermark_of(host: &Rc<SimHost>) -> (SetCount, Watermark) {
+    let Found::Ours(Identity { set, position, sets, .. }) = host.found_here().await else {
+        panic!("it is at rest")
+    };
+    let read = Request::Digest { key: Watermark::key(position), payload: false };
+    let Reply::Digest(digest) = host.clone().handle(read).await else { panic!("it is at rest") };
+    (sets, Watermark { set, position, value: Watermark::value_in(&digest) })
 }
 
 /// Bits flip where shards stand.

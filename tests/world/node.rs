@@ -50,6 +50,7 @@ pub struct Machine {
     pub frames: bool,
     /// Drives are scrubbed and compare what they hold.
     pub mends: bool,
+    pub compare_interval: Duration,
     /// Between two rounds of the purge; `None`: sets get no generation, as during an upgrade.
     pub purge_pause: Option<Duration>,
     /// When offline drives are removed from their set's map.
@@ -206,7 +207,12 @@ impl Node {
             core.spawn(upkeep::release_relocated_forever(store.clone(), set, seats.clone()));
             if machine.mends {
                 let (store, seats) = (store.clone(), seats.clone());
-                core.spawn(comparison::compare_forever(store, set, seats, comparison::INTERVAL));
+                core.spawn(comparison::compare_forever(
+                    store,
+                    set,
+                    seats,
+                    machine.compare_interval,
+                ));
             }
             if let Some(pause) = machine.purge_pause {
                 let (store, seats, reach) =

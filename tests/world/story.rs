@@ -110,6 +110,7 @@ pub fn tell<T: 'static>(
         quorums: Quorums::of,
         frames: setting.frames,
         mends: true,
+        compare_interval: basalt_server::node::comparison::INTERVAL,
         purge_pause: setting.purge_pause,
         eviction: setting.eviction,
         lost_after: setting.lost_after,

@@ -493,6 +493,8 @@ fn asks_a_candidate(set: SetIndex, position: DriveIndex, request: &Request) -> b
         }
         Request::Learn { key, .. } | Request::Certify { key, .. } => *key == map_key(set),
         Request::InstallMap { .. } | Request::Status => true,
+        // Shards have checksums, and a drive that returns may have some that no other drive has.
+        Request::ReadRun { .. } | Request::ReadSmall { .. } => true,
         request => rollback::reads_watermark(request),
     }
 }

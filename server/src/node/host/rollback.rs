@@ -17,7 +17,7 @@ use basalt_engine::subset::DriveSet;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::quorum::Quorums;
 use futures_channel::oneshot;
-use futures_util::future::{Either, select};
+use futures_util::future::select;
 
 use super::{Bay, Host, asks_a_candidate};
 use crate::object::Store;
@@ -66,6 +66,8 @@ pub(super) struct RollbackCheck {
     /// Dropping a sender resumes the request, or the task that runs the check.
     requests: RefCell<Vec<oneshot::Sender<()>>>,
     task: Cell<Option<oneshot::Sender<()>>>,
+    /// Dropping it cancels what that task is doing.
+    step: Cell<Option<oneshot::Sender<()>>>,
 }
 
 impl RollbackCheck {
@@ -74,6 +76,7 @@ impl RollbackCheck {
         self.compared.set(DriveSet::EMPTY);
         self.has_changed.set(true);
         self.obstacle.take();
+        self.step.take();
         self.task.take();
     }
 
@@ -122,7 +125,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             (Freshness::Current, _) | (_, Request::ReadRun { .. } | Request::ReadSmall { .. }) => {
                 Screened::Serve
             }
-            (_, request) if reads_watermark(request) => Screened::Serve,
+            (Freshness::Unchecked | Freshness::OutOfDate, request) if reads_watermark(request) => {
+                Screened::Serve
+            }
             (Freshness::Unchecked, _) => {
                 let (sender, receiver) = oneshot::channel();
                 self.rollback.requests.borrow_mut().push(sender);
@@ -151,29 +156,50 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     pub(super) async fn guard_against_rollback<M: Mailbox>(self: Rc<Self>, store: Store<M, R>) {
         let drives = store.mailbox().drive_count(self.set);
         let others = DriveSet::all(drives) - DriveSet::one(self.position);
-        let (check, mut next_raise) = (&self.rollback, self.runtime.now());
+        let (check, next_raise) = (&self.rollback, Cell::new(self.runtime.now()));
         loop {
             if let Some(drive) = self.drive() {
-                if check.freshness.get() == Freshness::Unchecked {
-                    self.check_at_opening(&drive, &store, others).await;
-                } else if self.keeps_watermark(&drive) {
-                    self.compare(&drive, &store, others, ANSWER_DEADLINE).await;
-                }
-                check.requests.take();
-                // No write succeeds without a write quorum, and a drive that is out of date must not overtake its copies.
-                let has_quorum = check.compared.get().len() + 1 >= Quorums::of(drives).accept;
-                let is_due = check.has_changed.get() && self.runtime.now() >= next_raise;
-                if is_due && has_quorum && self.keeps_watermark(&drive) {
-                    next_raise = self.runtime.now().plus(RAISE_INTERVAL_PER_DRIVE * drives as u32);
-                    self.raise_watermark(&drive, &store).await;
-                }
+                // Requests to a drive that is opened meanwhile wait for this task.
+                let (sender, reopened) = oneshot::channel();
+                check.step.set(Some(sender));
+                select(reopened, pin!(self.step(&drive, &store, others, &next_raise))).await;
             }
             check.requests.take();
             let (sender, woken) = oneshot::channel();
             check.task.set(Some(sender));
-            match self.pause(others, next_raise) {
+            match self.pause(others, next_raise.get()) {
                 Some(pause) => drop(select(woken, pin!(self.runtime.sleep(pause))).await),
                 None => drop(woken.await),
+            }
+        }
+    }
+
+    async fn step<M: Mailbox>(
+        &self,
+        drive: &Rc<Drive<R, B::Storage>>,
+        store: &Store<M, R>,
+        others: DriveSet,
+        next_raise: &Cell<Moment>,
+    ) {
+        let (check, drives) = (&self.rollback, others.len() + 1);
+        if check.is_unchecked() {
+            self.check_at_opening(drive, store, others).await;
+            check.requests.take();
+        } else if self.keeps_watermark(drive) {
+            self.compare(drive, store, others, ANSWER_DEADLINE).await;
+        }
+        // No write succeeds without a write quorum, and a drive that is out of date must not overtake its copies.
+        let has_quorum = check.compared.get().len() + 1 >= Quorums::of(drives).accept;
+        let is_due = check.has_changed.get() && self.runtime.now() >= next_raise.get();
+        if is_due && has_quorum && self.keeps_watermark(drive) {
+            next_raise.set(self.runtime.now().plus(RAISE_INTERVAL_PER_DRIVE * drives as u32));
+            check.has_changed.set(false);
+            match self.raise_watermark(drive).await {
+                Some(watermark) => {
+                    let store = store.clone();
+                    self.runtime.spawn(async move { store.publish_watermark(watermark).await });
+                }
+                None => check.has_changed.set(true),
             }
         }
     }
@@ -257,30 +283,14 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
     }
 
-    async fn raise_watermark<M: Mailbox>(
-        &self,
-        drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
-    ) {
-        self.rollback.has_changed.set(false);
+    /// Makes the next watermark durable on the drive itself.
+    async fn raise_watermark(&self, drive: &Rc<Drive<R, B::Storage>>) -> Option<Watermark> {
         let (set, position) = (self.set, self.position);
-        let raised = pin!(async {
-            let read = Request::Digest { key: Watermark::key(position), payload: false };
-            let Reply::Digest(digest) = drive.handle(read).await else { return None };
-            let watermark = Watermark { set, position, value: Watermark::value_in(&digest) + 1 };
-            let stored = drive.handle(watermark.request(drive.map().epoch)).await;
-            matches!(stored, Reply::Accepted { .. }).then_some(watermark)
-        });
-        // A drive that hangs must not delay the check of the next one that is opened here.
-        let replaced = pin!(async {
-            while self.has(drive) {
-                self.runtime.sleep(RETRY).await;
-            }
-        });
-        match select(raised, replaced).await {
-            Either::Left((Some(watermark), _)) => store.publish_watermark(watermark).await,
-            _ => self.rollback.has_changed.set(true),
-        }
+        let read = Request::Digest { key: Watermark::key(position), payload: false };
+        let Reply::Digest(digest) = drive.handle(read).await else { return None };
+        let watermark = Watermark { set, position, value: Watermark::value_in(&digest) + 1 };
+        let stored = drive.handle(watermark.request(drive.map().epoch)).await;
+        matches!(stored, Reply::Accepted { .. }).then_some(watermark)
     }
 
     pub(super) fn warn_not_demoted(&self, reason: String) {

@@ -21,6 +21,10 @@ pub struct Schedule {
 }
 
 impl Schedule {
+    pub fn key() -> Key {
+        Key::new(Keyspace::System, Incarnation::default(), b"comparison")
+    }
+
     /// A time far in the future comes from a wrong clock, and postpones nothing.
     pub fn is_due(&self, now_ms: u64, interval: Duration) -> bool {
         let is_old = |finished: u64| Duration::from_millis(finished.abs_diff(now_ms)) >= interval;
@@ -41,13 +45,9 @@ impl Schedule {
     }
 }
 
-fn key() -> Key {
-    Key::new(Keyspace::System, Incarnation::default(), b"comparison")
-}
-
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub async fn comparison_schedule(&self, set: SetIndex) -> Result<Schedule> {
-        let read = self.read_key(set, &key()).await?;
+        let read = self.read_key(set, &Schedule::key()).await?;
         Ok(read.live().map(|record| Schedule::decode(record.metadata())).unwrap_or_default())
     }
 
@@ -57,8 +57,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         schedule: &Schedule,
     ) -> Result<()> {
         let (before, record) =
-            (self.read_key(set, &key()).await?, self.system_record(schedule.encode()));
-        self.write_key(set, Write::staged(key(), record, Condition::None, &before, None)).await
+            (self.read_key(set, &Schedule::key()).await?, self.system_record(schedule.encode()));
+        self.write_key(set, Write::staged(Schedule::key(), record, Condition::None, &before, None))
+            .await
     }
 }
 
@@ -76,7 +77,7 @@ mod tests {
         assert!(is_due(None, None));
         assert!(is_due(Some(4_000), None));
         assert!(!is_due(Some(4_001), None));
-        assert!(is_due(Some(4_001), Some(key())), "it was interrupted");
+        assert!(is_due(Some(4_001), Some(Schedule::key())), "it was interrupted");
         assert!(is_due(Some(9_000), None), "a clock was ahead");
     }
 }
