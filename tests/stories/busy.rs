@@ -143,7 +143,7 @@ fn full_drives_come_to_rest_and_are_made_whole_when_there_is_room() {
             node.put(&format!("object {number}"), bytes).await
         };
         for number in (0..2_000).step_by(20) {
-            if number == 1_000 {
+            if number == 800 {
                 // Others have taken the room that one of the devices still had.
                 disk(node, 0).limit_free(Some(0));
             }

@@ -145,11 +145,11 @@ impl SimDisk {
     pub fn set_faults(&self, faults: Faults) {
         self.state.borrow_mut().faults = faults;
     }
-    /// Without discards it is like a data file: what is not needed any more stays until it is overwritten.
     /// The disk stands for several files once it is longer than this.
     pub fn limit_first_file(&self, length: BlockCount) {
         self.state.borrow_mut().first_file_max = length.0;
     }
+    /// Without discards it is like a data file: what is not needed any more stays until it is overwritten.
     pub fn set_discards(&self, discards: bool) {
         self.state.borrow_mut().discards = discards;
     }

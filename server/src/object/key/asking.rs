@@ -250,6 +250,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         })
     }
 
+    /// How long drives usually take to answer a read of a key; `None` before enough have been timed.
+    pub(in crate::object) fn response_time(&self, set: SetIndex) -> Option<Duration> {
+        self.asking().with(set, |pace, _| pace.usual(Work::Look))
+    }
+
     /// Takes note that the drives which are still open were waited for in vain.
     pub(in crate::object) fn note_late(&self, asked: &Asked) {
         self.asking().with(asked.set, |pace, now| {

@@ -14,7 +14,6 @@ use basalt_engine::seam::Runtime;
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
-use basalt_net::pace::Work;
 use basalt_net::proposer::copy_for;
 use basalt_net::quorum::shards_to_acknowledge_degraded;
 
@@ -47,7 +46,7 @@ pub(in crate::object) const IN_FLIGHT: usize = 8;
 const HEALING_CONCURRENCY_MAX: usize = 128;
 pub(crate) const LARGE_IN_FLIGHT_MAX: usize = 2 * IN_FLIGHT;
 /// The response time of drives up to which healing works on [`IN_FLIGHT`] keys at a time.
-const UNLOADED_RESPONSE: Duration = Duration::from_millis(4);
+const UNLOADED_RESPONSE: Duration = Duration::from_millis(2);
 
 /// Cores and drives serve requests in order of arrival, so a task's share is its share of the requests in flight.
 /// As clients lengthen the queues, healing sends more requests at once, in proportion, and so keeps its rate.
@@ -93,7 +92,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
     /// How many keys a node heals at the same time.
     pub fn healing_concurrency(&self, set: SetIndex) -> usize {
-        concurrency_at(self.patience(set, Work::Look))
+        self.response_time(set).map_or(IN_FLIGHT, concurrency_at)
     }
 
     async fn settle_head(&self, set: SetIndex, key: &Key) -> Result<Settled> {
