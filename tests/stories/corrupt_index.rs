@@ -11,9 +11,11 @@ use basalt_engine::request::Reply;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{BlockIndex, DriveIndex, SetIndex};
+use basalt_server::node::eviction::Limits;
+use basalt_server::object::Deletion;
 use basalt_tests::world::inspect::{unrest, verify_indexes};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
-use basalt_tests::world::story::{Setting, Story, tell};
+use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
 use futures_channel::oneshot;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -197,4 +199,23 @@ fn lost_counts_are_recomputed_on_all_drives_at_once() {
             assert_eq!(unreadable_objects(story).await, 0);
         });
     }
+}
+
+#[test]
+fn an_evicted_drive_that_returns_with_a_corrupt_page_is_healed() {
+    let eviction = Limits { offline_for: Duration::ZERO, tombstones: 0, percent: 0 };
+    tell(7, Setting { eviction, purge_pause: Some(SECOND), ..roomy() }, async |story: &Story| {
+        corrupt(story, &[10]).await;
+        let (place, store) = (&story.machine.places[0][0], story.store().for_records());
+        place.unplug();
+        story.pass(5 * SECOND).await;
+        let before = store.generation(SetIndex(0));
+        let deletion = Deletion::of(name(0).into());
+        story.store().delete(BUCKET, &deletion).await.expect("a write quorum is online");
+        story.pass(10 * SECOND).await;
+        assert!(store.generation(SetIndex(0)) > before, "nothing was purged without the drive");
+        place.plug_in();
+        story.pass(120 * SECOND).await;
+        assert_eq!(store.muster(SetIndex(0)).await.missing, 0);
+    });
 }

@@ -88,7 +88,13 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         if map.drives.contains(&Member { drive, voting: true }) {
             return self.open_under(None, Freshness::OutOfDate).await.map_err(|error| text(&error));
         }
-        self.open_under(Some(map), Freshness::Current).await.map_err(|error| text(&error))?;
+        if let Err(error) = self.open_under(Some(map), Freshness::Current).await {
+            // A drive cannot forget keys that it cannot read, and only an open drive rebuilds its index.
+            if matches!(error, Error::Corrupt { .. }) {
+                self.to_salvage.set(Some(drive));
+            }
+            return Err(text(&error));
+        }
         self.join(drive, store).await.map_err(|error| text(&error))
     }
 

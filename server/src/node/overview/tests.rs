@@ -9,7 +9,9 @@ use basalt_net::node::NodeIndex;
 
 use super::testing::{damage_shard, drawn, put, put_sized};
 use super::*;
+use crate::node::healing::heal_forever;
 use crate::node::places::testing::places;
+use crate::node::upkeep::Seats;
 use crate::object::redundancy::UNSETTLED_MAX;
 use crate::object::testing::{TestMailbox, TestStore, WALL_START_MS, settle_all};
 
@@ -112,6 +114,7 @@ fn a_healthy_set_stays_healthy_under_load_and_any_node_may_stop() {
     simulate(async |store| {
         let mut backlog = Backlog::new();
         assert_eq!(states(&store, &mut backlog, 1).await, [State::Healthy]);
+        store.runtime().spawn(heal_forever(store.for_records(), SET, Seats::all_here(4)));
         let written = start_writers(&store);
         assert_eq!(states(&store, &mut backlog, 20).await, [State::Healthy; 20]);
         for node in (0..4).cycle().take(12) {

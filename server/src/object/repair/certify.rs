@@ -48,11 +48,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         record: &Record,
         complete: DriveSet,
     ) {
-        if !self.drives_to_settle(set, record).is_subset(complete) {
-            return self.trim(set, key, certificate).await;
+        // No drive was asked for the shards of the parts that a manifest lists: healing counts them.
+        if record.form() == PayloadForm::Manifest {
+            self.certify(set, key, certificate, false).await;
+        } else if self.drives_to_settle(set, record).is_subset(complete) {
+            self.certify(set, key, certificate, true).await;
+        } else {
+            self.trim(set, key, certificate).await;
         }
-        // Nobody was asked for the shards of the parts that a manifest lists.
-        self.certify(set, key, certificate, record.form() != PayloadForm::Manifest).await;
     }
 
     /// The drives that must have a record before it is settled. A tombstone does not wait for a vacant position:

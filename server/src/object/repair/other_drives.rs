@@ -189,9 +189,12 @@ impl<M: Mailbox, R: Runtime> Peers for OtherDrives<M, R> {
             (count(true), count(true) + count(false) == self.others().len());
         match data_shards {
             Some(needed) => holders >= needed,
-            // A part of an object of class STANDARD, or a shard of a write that came to nothing.
+            // A part, whose storage class is not known here, or a shard of a write that came to nothing.
             None => {
-                self.parity() > 0 && (holders + self.parity() >= self.all().len() || all_answered)
+                let reduced = self.store.parity(self.set, StorageClass::ReducedRedundancy);
+                let parity = self.parity().min(reduced.into()).max(1);
+                let is_redundant = holders + parity >= self.all().len();
+                self.parity() > 0 && (is_redundant || (all_answered && holders == 0))
             }
         }
     }

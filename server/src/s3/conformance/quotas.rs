@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::{begin, complete, put_part};
+use crate::object::testing::settle_all;
 use crate::s3::testing::administrator::{ROOT, answer, ask};
 use crate::s3::testing::world::{refused, world};
 
@@ -53,6 +54,9 @@ fn a_bucket_takes_what_its_quota_leaves() {
 fn a_full_bucket_is_full_to_all_who_come_together_to_a_core_that_knows_nothing() {
     let world = world();
     assert_eq!(world.ask("PUT", "/bucket/all", &[], &[7; 1000]).status, 200);
+    // Drives count an object once they have its certificate, which a slow drive delays.
+    let store = world.store.clone();
+    world.simulation.block_on(&world.runtime, async move { settle_all(&store).await });
     let quota = json!({"size": 1000, "quotatype": "hard"}).to_string();
     let set = answer(&world, ROOT, ("PUT", "set-bucket-quota?bucket=bucket"), quota.as_bytes());
     assert_eq!(set.status, 200);
