@@ -20,8 +20,8 @@ use futures_channel::oneshot;
 use futures_util::future::select;
 
 use super::{Bay, Host, asks_a_candidate};
-use crate::object::Store;
 use crate::object::repair::watermark::{Comparison, Watermark};
+use crate::object::{Error, Store};
 
 /// How long an unchecked drive waits for other nodes: once a read quorum of other drives has answered, and before.
 /// Both are below the time for which a request waits for a drive.
@@ -306,7 +306,11 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         drive: &Rc<Drive<R, B::Storage>>,
         store: &Store<M, R>,
     ) -> Result<(), String> {
-        let joined = store.join(self.set, self.position, drive.id()).await;
+        let joined = match store.join(self.set, self.position, drive.id()).await {
+            // Another drive has changed the map first. The watch tries again.
+            Err(Error::Conflict | Error::PreconditionFailed) => return Ok(()),
+            joined => joined,
+        };
         let map = joined.map_err(|error| {
             format!(
                 "{error}. Bring the other drives online. If more than half of the set's drives are out \
