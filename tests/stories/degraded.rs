@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::sim::{SimDisk, WallSkew};
+use basalt_engine::sim::{Latency, SimDisk, WallSkew};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_server::object::Error;
 use basalt_tests::world::fleet;
@@ -59,8 +59,15 @@ fn the_least_redundant_objects_are_healed_first() {
     for others in [100, 2_100] {
         const ENDANGERED: usize = 40;
         let taught = Rc::new(Taught::default());
-        let setting =
-            Setting { drives: 8, parity: 4, tamper: Some(taught.clone()), ..Setting::default() };
+        // An object that is written beside a slow drive has fewer data shards, and so more redundancy.
+        let latency = Latency { slow_ppm: 0, ..Latency::default() };
+        let setting = Setting {
+            drives: 8,
+            parity: 4,
+            latency,
+            tamper: Some(taught.clone()),
+            ..Setting::default()
+        };
         tell(1, setting, async move |story: &Story| {
             let places = &story.machine.places[0];
             places[0].unplug();
@@ -78,9 +85,11 @@ fn the_least_redundant_objects_are_healed_first() {
         });
         let order = taught.0.borrow();
         assert_eq!(order.len(), others + ENDANGERED);
-        let last = order.iter().rposition(|key| key.name()[0] == b'z').expect("they were taught");
+        let endangered: Vec<usize> =
+            (0..order.len()).filter(|at| order[*at].name()[0] == b'z').collect();
         // Keys that are healed at the same time may overtake each other.
-        assert!(last < ENDANGERED + 16, "the last endangered object was number {last}");
+        let are_first = endangered.iter().all(|at| *at < ENDANGERED + 16);
+        assert!(are_first, "the endangered objects were numbers {endangered:?}");
     }
 }
 
