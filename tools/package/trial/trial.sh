@@ -103,7 +103,7 @@ END
   chown root: /mnt/drive3/basalt.data
   start
   await logged "chown -R $(id -u basalt):$(id -g basalt) /mnt/drive3"
-  await is StatusText 'serving: 3 of 4 drives online'
+  await is StatusText 'serving: 3 of 4 drives online; degraded'
   get
   chown -R basalt: /mnt/drive3
   await is StatusText 'serving: 4 of 4 drives online'
