@@ -1,5 +1,5 @@
 //! Verifying the pieces of the index where they stand, and moving them. A corrupt page costs nothing if memory has it or
-//! if it can be derived: its piece is written anew. Any other is recorded as lost, until it can be read again or the
+//! if it can be derived: its piece is rewritten. Any other is recorded as lost, until it can be read again or the
 //! index is rebuilt ([`super::rebuild`]).
 
 use std::rc::Rc;
@@ -39,7 +39,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.unreadable_pages() > 0 || self.state.borrow().index.tree.losses.has_rewrites()
     }
 
-    /// Writes the pieces anew whose guide or filter is corrupt, and reads the lost pages again. Returns why the first of
+    /// Rewrites the pieces whose guide or filter is corrupt, and reads the lost pages again. Returns why the first of
     /// those that stay lost cannot be read.
     pub async fn reread_index(self: &Rc<Self>) -> Option<Error> {
         let pieces = self.state.borrow_mut().index.tree.losses.take_rewrites();

@@ -2,7 +2,7 @@
 //! The caller's task goes on, and so do the other drives that it serves.
 //!
 //! A panic may leave the drive's memory half changed. A fenced drive never writes or reports that memory again, and its
-//! host opens it anew from the storage. The simulation contains nothing ([`Spawn::contains_panics`]): there a panic
+//! host reopens it from the storage. The simulation contains nothing ([`Spawn::contains_panics`]): there a panic
 //! fails the seed.
 
 use std::any::Any;

@@ -255,7 +255,7 @@ fn place(missing: &Missing, blocks: &Range<u32>) -> BlockIndex {
 }
 
 impl State {
-    /// A page of the index could not be read. A drive of format 1 makes its tree anew when it is opened again.
+    /// A page of the index could not be read. A drive of format 1 rebuilds its tree when it is opened again.
     pub(super) fn note_unreadable(&mut self, error: Error, page: &Missing, lent: &Lent) -> Error {
         if error.class() != Class::Drive {
             return error;

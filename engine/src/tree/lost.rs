@@ -38,7 +38,7 @@ pub struct Losses {
     to_rewrite: BTreeMap<u64, Rc<Piece>>,
     /// The run into which a merge cannot go on, because it needs a lost page.
     pub(super) stuck_merge: Option<usize>,
-    /// A page that was lost once stays so, and is not read again. Whoever copies the tree relies on that.
+    /// A page that was lost once stays so, and is not read again. A copy of the tree relies on that.
     is_final: bool,
 }
 

@@ -2,7 +2,7 @@
 //! offline, and a node that restarts forgets its unsealed shards. Without this, a long write would lose one more shard at
 //! each step of a rolling restart.
 //!
-//! A drive that answers again has its shard opened anew. It gets all further runs from the writer, and the earlier ones are
+//! A drive that answers again has its shard reopened. It gets all further runs from the writer, and the earlier ones are
 //! rebuilt from the unsealed shards of the other drives. Durability does not depend on the bookkeeping here: a drive seals
 //! only a shard of which it has written every run.
 
@@ -138,7 +138,7 @@ impl<M: Mailbox, R: Runtime> Target<'_, M, R> {
         self.layout.drives() - self.recipients.alive() - self.store.overdue(self.set())
     }
 
-    /// Opens the shards of `drives` anew. Answers those that are not offline.
+    /// Reopens the shards of `drives`. Returns those that are not offline.
     async fn reopen(&self, drives: DriveSet) -> DriveSet {
         let (payload, length_blocks) = (self.layout.payload, self.layout.shard_blocks().0);
         let (key, operation) = (self.key, self.operation);

@@ -146,7 +146,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let mut at_home = vec![None; seals.len()];
         if let Some(home) = home {
             for ((key, _), at_home) in seals.iter().zip(&mut at_home) {
-                // Whoever sealed it may not have lived to bring the log over.
+                // The node that sealed it may have died before it moved the log.
                 let read = self.read_key(home, key).await?;
                 *at_home = read.head().map(|(_, record)| record.operation());
             }

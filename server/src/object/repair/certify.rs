@@ -22,7 +22,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         settled: bool,
     ) {
         let drives = DriveSet::all(self.mailbox().drive_count(set));
-        // A drive that does not hear of it settles the key anew.
+        // A drive that misses the request lists the key for healing.
         let _ = self.certify_on(set, drives, key, certificate, settled, &[]).await;
     }
 

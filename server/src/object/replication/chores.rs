@@ -56,7 +56,7 @@ pub struct OwedRemoval {
 type Bookmark = Option<(String, String)>;
 
 /// The bookmark of a walk that has skipped versions, and is repeated after its end. An empty key stands for the pause
-/// before that. Earlier releases cannot parse it, and begin anew.
+/// before that. Earlier releases cannot parse it, and start again.
 type AfterSkipping = (String, String, bool);
 
 fn chore_key(bucket: Incarnation, name: &str) -> Key {
