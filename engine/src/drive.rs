@@ -17,6 +17,7 @@
 mod at_once;
 mod checkpointing;
 mod compaction;
+mod dispatch;
 mod files;
 mod former;
 pub mod inspect;
@@ -27,6 +28,7 @@ mod panics;
 mod payload;
 mod protocol;
 mod purge;
+mod read_only;
 mod readers;
 mod reading;
 mod rebuild;
@@ -52,12 +54,11 @@ use crate::index::memory::Needs;
 use crate::index::{Freed, Index, Place};
 use crate::journal::{Journal, Mutation, Reservation};
 use crate::progress::Progress;
-use crate::request::{Digest, Reply, Request, SetMap};
+use crate::request::{Digest, SetMap};
 use crate::seam::{Moment, Runtime, Storage};
 use crate::segment::Segments;
 use crate::superblock::{Copies, Superblock};
 use crate::superseded::Superseded;
-use crate::tree::Table;
 use crate::tree::piece::Missing;
 use crate::tree::run::Runs;
 use crate::turns::AT_ONCE;
@@ -123,6 +124,8 @@ pub(crate) struct State {
     /// Where something is missing that the drive once held; and the page, if it is one.
     damage: Option<Error>,
     lost_page: Option<Missing>,
+    /// Damaged, but every key that it can read is current ([`read_only`]).
+    is_read_only: bool,
     staging: BTreeMap<PayloadId, Staging>,
     /// Shards that were ever staged in this life.
     stagings: u64,
@@ -199,107 +202,6 @@ impl<R: Runtime, S: Storage> Drop for Drive<R, S> {
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Answers a request.
-    pub async fn handle(self: &Rc<Self>, request: Request) -> Reply {
-        match self.begin(request) {
-            Begun::Answered(reply) => reply,
-            Begun::Until(pending) => self.finish(pending).await,
-            Begun::Later(request) => self.handle_later(request).await,
-        }
-    }
-
-    /// Answers a request that [`Self::begin`] gave back.
-    async fn handle_later_uncontained(self: &Rc<Self>, request: Request) -> Reply {
-        if let Err(error) = self.check_fit_for(&request) {
-            return Reply::Failed(error);
-        }
-        let reply = match request {
-            Request::Digest { key, payload } => self.digest(&key, payload).await,
-            Request::ReadSmall { payload } => self.read_small(payload).await.map(Reply::Small),
-            // Their futures are long, and every read would be moved about with room for them.
-            request => Box::pin(self.dispatch(request)).await,
-        };
-        // What was fenced meanwhile answers nothing.
-        reply.and_then(|reply| self.journal.check().map(|()| reply)).unwrap_or_else(Reply::Failed)
-    }
-
-    fn check_fit_for(&self, request: &Request) -> Result<()> {
-        let reads_only = matches!(
-            request,
-            Request::ReadRun { .. }
-                | Request::ReadSmall { .. }
-                | Request::Scan { .. }
-                | Request::ClaimClosing { .. }
-                | Request::Status
-        );
-        if reads_only { self.check_open() } else { self.check_sound() }
-    }
-
-    async fn dispatch(self: &Rc<Self>, request: Request) -> Result<Reply> {
-        let reply = match request {
-            Request::Digest { .. } | Request::ReadSmall { .. } => unreachable!("it was answered"),
-            Request::Prepare { epoch, key, slot, ballot, base } => {
-                self.prepare(epoch, key, slot, ballot, base).await
-            }
-            Request::Accept { .. } | Request::Certify { .. } | Request::StageSmall { .. } => {
-                self.do_with_room(request).await
-            }
-            Request::Learn { epoch, key, slot, record, copy } => {
-                self.learn(epoch, key, slot, record, copy).await
-            }
-            Request::Trim { key, certificate } => self.trim(key, certificate).await,
-            Request::Abandon { epoch, key, slot, ballot } => {
-                self.abandon(epoch, key, slot, ballot).await
-            }
-            Request::StageOpen { payload, key, operation, length_blocks } => {
-                self.stage_open(payload, key, operation, length_blocks).await
-            }
-            Request::StageWrite { payload, run, buffer } => {
-                self.stage_write(payload, run, buffer).await
-            }
-            Request::StageSeal { payload } => self.stage_seal(payload).await,
-            Request::Discard { payload } => self.discard(payload).await,
-            Request::Release { payload } => self.release(payload).await,
-            Request::Holds { payloads } => self.holds(&payloads).await,
-            Request::Keep { payloads } => self.keep(&payloads).await,
-            Request::ReadRun { payload, first_block, blocks } => {
-                self.read_run(payload, first_block, blocks).await
-            }
-            Request::DoubtShard { payload, key } => self.doubt_shard(payload, key).await,
-            Request::List(request) => self.list(&request).await,
-            Request::Fingerprint(request) => self.fingerprint(&request).await,
-            Request::Scan { after, limit } => self.scan(Selection::All, after, limit).await,
-            Request::HashRange { after, limit } => self.hash_range(after, limit).await,
-            Request::Unsettled { after, limit } => {
-                self.scan(Selection::Unsettled, after, limit).await
-            }
-            Request::Relocated { after, limit } => {
-                self.unnamed(Table::Relocated, after, limit).await
-            }
-            Request::Orphans { after, limit } => self.unnamed(Table::Orphans, after, limit).await,
-            Request::CloseBucket { incarnation } => self.close_bucket(incarnation).await,
-            Request::ClaimClosing { incarnation, by } => {
-                self.state.borrow_mut().claim_closing(incarnation, by);
-                Ok(Reply::Done)
-            }
-            Request::ReopenBucket { incarnation, by } => self.reopen_bucket(incarnation, by).await,
-            Request::InstallMap { map } => {
-                self.fence_if_left_behind(&map)?;
-                self.install_map(map).await
-            }
-            Request::Pending { after, limit } => self.scan(Selection::Pending, after, limit).await,
-            Request::Spent { epoch, after, limit } => self.spent(epoch, after, limit).await,
-            Request::Purge { epoch, keys } => self.purge(epoch, &keys).await,
-            Request::Closed { after, limit } => Ok(self.closed(after, limit)),
-            Request::Status => Ok(Reply::Status(Box::new(self.status()))),
-            Request::Usage { after, limit } => Ok(self.usage(after, limit)),
-        }?;
-        if self.state.borrow().index.tree.runs().are_littered() && self.unreadable_pages() == 0 {
-            self.merge_runs();
-        }
-        Ok(reply)
-    }
-
     /// Whether what stands at the drive's place is still this drive: it is where it was, and its
     /// superblock names it. It is not, once it was fenced.
     pub async fn probe(&self) -> Result<()> {
@@ -312,12 +214,19 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     /// Whether the superblock is still there that this drive has written. Where several are written while one is read,
     /// its copies may look as if they had nothing to do with each other: what is gone is gone at the next look, too.
     async fn check_superblock(&self, of: DriveId) -> Result<()> {
+        let mut error = Error::Corrupt { what: "the superblock", at: BlockIndex(0) };
         for _ in 0..SUPERBLOCK_LOOKS {
-            if Copies::read(&*self.storage).await?.are_of(of) {
-                return Ok(());
+            let written = self.state.borrow().superblock.sequence;
+            let copies = Copies::read(&*self.storage).await?;
+            match copies.chosen().filter(|_| copies.are_of(of)) {
+                Some(found) if found.sequence >= written => return Ok(()),
+                Some(_) => {
+                    error = Error::Unavailable { reason: "an older copy was written over it" }
+                }
+                None => {}
             }
         }
-        Err(Error::Corrupt { what: "the superblock", at: BlockIndex(0) })
+        Err(error)
     }
 
     /// Whether it has format 1, and no map yet that brings it over.

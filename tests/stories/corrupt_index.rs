@@ -13,6 +13,7 @@ use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{BlockIndex, DriveIndex, SetIndex};
 use basalt_server::node::eviction::Limits;
 use basalt_server::object::Deletion;
+use basalt_tests::world::fleet;
 use basalt_tests::world::inspect::{unrest, verify_indexes};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
@@ -28,7 +29,11 @@ fn name(number: usize) -> String {
 
 /// Writes the objects, and has every drive write its index.
 async fn fill(story: &Story) {
-    for number in 0..OBJECTS {
+    fill_with(story, OBJECTS).await;
+}
+
+async fn fill_with(story: &Story, objects: usize) {
+    for number in 0..objects {
         story.put(&name(number), BYTES).await.expect("all is well");
     }
     story.pass(60 * SECOND).await;
@@ -170,18 +175,23 @@ fn a_single_drive_serves_all_keys_but_those_of_the_page() {
     });
 }
 
-/// Flips a bit in the last leaf of the longest piece. It holds the counts, without which a drive cannot be opened.
-async fn corrupt_counts(story: &Story, disk: &SimDisk) {
-    let piece = longest_piece(story, disk).await;
-    for block in (piece.start.0..piece.end().0).rev() {
+/// Flips a bit in the `nth` of the index pages that opening the drive needs, and returns its block. Those are the pages
+/// of the keys and payloads that the journal changes, and last the counts.
+async fn corrupt_needed_page(story: &Story, disk: &SimDisk, nth: usize) -> u64 {
+    let storage = disk.look(&story.world);
+    let extents = Inspection::read(&storage).await.expect("a drive").index_extents();
+    let mut passed = 0;
+    for block in extents.iter().flat_map(|extent| extent.start.0..extent.end().0) {
         disk.rot(block, 100);
-        let storage = disk.look(&story.world);
         if Inspection::read(&storage).await.expect("a drive").damage().is_some() {
-            return;
+            if passed == nth {
+                return block;
+            }
+            passed += 1;
         }
         disk.rot(block, 100);
     }
-    panic!("no page of the piece is needed to open the drive");
+    panic!("opening the drive needs only {passed} pages");
 }
 
 #[test]
@@ -190,13 +200,123 @@ fn lost_counts_are_recomputed_on_all_drives_at_once() {
         tell(7, Setting { drives, parity, ..roomy() }, async |story: &Story| {
             fill(story).await;
             for place in &story.machine.places[0] {
-                corrupt_counts(story, &place.disk().expect("a drive")).await;
+                corrupt_needed_page(story, &place.disk().expect("a drive"), 0).await;
             }
             story.restart().await;
             story.pass(10 * SECOND).await;
             assert_eq!(partly_damaged(story), 0);
             assert_eq!(load(story, SECOND).await, (0, 0));
             assert_eq!(unreadable_objects(story).await, 0);
+        });
+    }
+}
+
+/// Whether the object is overwritten just before the crash, with one byte more.
+fn is_overwritten(number: usize) -> bool {
+    number % 250 == 125
+}
+
+/// Crashes with changes in the journal, and with a corrupt page that opening needs on each of the first drives. Returns
+/// the blocks.
+async fn corrupt_and_crash(story: &Story, objects: usize, nth: &[usize]) -> Vec<u64> {
+    fill_with(story, objects).await;
+    for number in (0..objects).filter(|number| is_overwritten(*number)) {
+        story.put(&name(number), BYTES + 1).await.expect("all is well");
+    }
+    let mut blocks = Vec::new();
+    (0..story.machine.nodes()).for_each(|at| fleet::kill(&story.machine, &story.shared, at, false));
+    for (place, nth) in story.machine.places[0].iter().zip(nth) {
+        blocks.push(corrupt_needed_page(story, &place.disk().expect("a drive"), *nth).await);
+    }
+    story.start(&story.machine).await;
+    assert_eq!(wholly_damaged(story), nth.len());
+    blocks
+}
+
+fn wholly_damaged(story: &Story) -> usize {
+    let hosts = story.shared.hosts();
+    hosts.values().filter_map(|(_, host)| host.drive()?.damaged()).count()
+}
+
+async fn read_errors(story: &Story, objects: usize) -> Vec<String> {
+    let mut errors = Vec::new();
+    for number in 0..objects {
+        let bytes = BYTES + usize::from(is_overwritten(number));
+        errors.extend(story.read(&name(number), 1, bytes).await.err());
+    }
+    errors
+}
+
+/// The set takes writes again long before a salvage would begin, and its first half has everything in the end.
+async fn assert_recovers(story: &Story, objects: usize) {
+    story.pass(10 * SECOND).await;
+    story.put("written afterwards", BYTES).await.expect("the set has a write quorum again");
+    story.pass(200 * SECOND).await;
+    verify_indexes(&story.shared.hosts()).await;
+    assert_eq!(partly_damaged(story), 0);
+    assert_eq!(story.store().muster(SetIndex(0)).await.missing, 0);
+    let places = &story.machine.places[0];
+    places[places.len() / 2..].iter().for_each(|place| place.unplug());
+    assert_eq!(read_errors(story, objects).await, [""; 0]);
+}
+
+#[test]
+fn half_of_the_drives_recover_from_pages_that_their_journals_need() {
+    for (seed, nodes, at) in [(8, 1, &[0, 1]), (9, 4, &[2, 2]), (10, 2, &[0, 5])] {
+        tell(seed, Setting { nodes, ..roomy() }, async move |story: &Story| {
+            let members = story.store().map(SetIndex(0)).drives;
+            corrupt_and_crash(story, OBJECTS, at).await;
+            assert_recovers(story, OBJECTS).await;
+            assert_eq!(story.store().map(SetIndex(0)).drives[1..], members[1..]);
+        });
+    }
+}
+
+#[test]
+fn half_of_the_drives_recover_from_the_loss_of_their_only_leaf() {
+    for (drives, parity) in [(2, 1), (4, 2)] {
+        tell(11, Setting { drives, parity, ..roomy() }, async move |story: &Story| {
+            corrupt_and_crash(story, 3, &[0, 0][..drives / 2]).await;
+            assert_recovers(story, 3).await;
+        });
+    }
+}
+
+#[test]
+fn no_drive_gives_up_its_vote_while_fewer_than_half_are_healthy() {
+    tell(12, roomy(), async |story: &Story| {
+        let members = story.store().map(SetIndex(0)).drives;
+        corrupt_and_crash(story, OBJECTS, &[0, 1]).await;
+        let last = &story.machine.places[0][3];
+        last.unplug();
+        story.pass(900 * SECOND).await;
+        let hosts = story.shared.hosts();
+        let ids = hosts.values().filter_map(|(_, host)| Some(host.drive()?.id()));
+        assert!(ids.eq(members[..3].iter().map(|member| member.drive)));
+        last.plug_in();
+        story.pass(120 * SECOND).await;
+        assert_recovers(story, OBJECTS).await;
+    });
+}
+
+#[test]
+fn a_single_drive_serves_reads_when_its_journal_needs_a_lost_page() {
+    for nth in [1, 5] {
+        tell(13, Setting { drives: 1, parity: 0, ..roomy() }, async move |story: &Story| {
+            let disk = story.machine.places[0][0].disk().expect("a drive");
+            let blocks = corrupt_and_crash(story, OBJECTS, &[nth]).await;
+            story.pass(60 * SECOND).await;
+            let errors = read_errors(story, OBJECTS).await;
+            assert!((1..OBJECTS / 10).contains(&errors.len()), "{errors:?}");
+            let is_wrong = ["wrong bytes", "too short", "does not exist"];
+            assert!(!errors.iter().any(|error| is_wrong.iter().any(|it| error.contains(it))));
+            assert!(story.put("written afterwards", BYTES).await.is_err());
+
+            // The page was only read wrong.
+            disk.rot(blocks[0], 100);
+            story.pass(600 * SECOND).await;
+            assert_eq!(read_errors(story, OBJECTS).await, [""; 0]);
+            story.put("written afterwards", BYTES).await.expect("the drive is healthy");
         });
     }
 }

@@ -128,7 +128,8 @@ pub fn tell<T: 'static>(
 }
 
 impl Story {
-    async fn start(&self, machine: &Machine) {
+    /// Starts all nodes, and waits until they serve.
+    pub async fn start(&self, machine: &Machine) {
         (0..machine.nodes())
             .for_each(|node| fleet::launch(machine, &self.shared, &self.world, node));
         fleet::all_serve(&self.shared, &self.world, START_MAX).await;

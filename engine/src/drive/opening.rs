@@ -151,8 +151,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         let needed = loaded.state.get_mut().segments.end();
         if needed > found.files.length && restore_length(&storage, &mut superblock, needed).await? {
             loaded.state.get_mut().forget_index(&runtime);
-            loaded = Loaded::read(&storage, superblock, memory_bytes, turn).await?;
+            loaded = Loaded::read(&storage, superblock.clone(), memory_bytes, turn).await?;
         }
+        loaded.make_read_only_if_alone(&runtime, &storage, superblock).await?;
         let drive = Self::of(runtime, storage, loaded);
         drive.installed.replace(installed);
         drive.begin_life().await?;
@@ -387,6 +388,7 @@ impl State {
             former: None,
             damage: None,
             lost_page: None,
+            is_read_only: false,
             staging: BTreeMap::new(),
             stagings: 0,
             superseded: Superseded::default(),

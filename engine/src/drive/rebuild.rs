@@ -1,4 +1,4 @@
-//! Rebuilding the index of a drive that has lost pages of it. The drive is closed meanwhile, and keeps its id and its vote.
+//! Rebuilding the index of a drive that has lost pages of it. The drive is closed meanwhile.
 //!
 //! A new index is written beside the old one, from every key and payload row that is still known and from the journal.
 //! All other tables and the counts follow from those. Keys that a lost page may have held come from the other drives
@@ -8,6 +8,8 @@
 //! - A lost key is restored only under a map that is newer than any under which this drive has voted, and the drive
 //!   opens with that map. So every ballot that counted a lost promise or acceptance has ended, and the restored head
 //!   includes whatever such a ballot may have decided.
+//! - Where its set can decide no newer map without it, the drive takes a new id instead, and leaves the lost keys out. It
+//!   then joins like a replacement, and votes only after it was healed.
 //! - A shard is given up only where the other drives can rebuild it, and its page is still unreadable at the end.
 //! - Nothing that the old index knows of is overwritten before the new superblock is durable. A rebuild that fails or
 //!   is cut leaves the drive as it was.
@@ -41,7 +43,10 @@ use crate::superblock::{self, Superblock};
 use crate::tree::Table;
 use crate::tree::scan::Scan;
 use crate::turns::{AT_ONCE, Turns};
-use crate::units::{BlockCount, Incarnation, Key, PayloadId, Slot};
+use crate::units::{BlockCount, DriveId, Incarnation, Key, PayloadId, Slot};
+
+const NOT_PRESENT_FORMAT: Error =
+    Error::Unavailable { reason: "it does not have the present format" };
 
 /// The keys behind `after`, up to and including `last`. `None` is no bound.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -65,6 +70,10 @@ pub trait Peers {
     fn keys(&self, range: &KeyRange) -> impl Future<Output = Result<(Vec<Key>, Option<KeyRange>)>>;
     /// The highest decided slot of `key`. Slots that may have been chosen are decided first.
     fn head(&self, key: &Key) -> impl Future<Output = Result<Option<(Slot, Record)>>>;
+    /// Every record that may be the head of `key`, as a read quorum has them. Needs no write quorum.
+    fn possible_heads(&self, key: &Key) -> impl Future<Output = Result<Vec<Record>>>;
+    /// The id under which the drive joins its set again, if it may give up its vote now.
+    fn new_id(&self) -> impl Future<Output = Option<DriveId>>;
     /// Whether this drive's shard of `payload` is dispensable. `data_shards` is known where a record names the payload.
     fn can_do_without(
         &self,
@@ -82,6 +91,8 @@ pub struct Rebuilt {
     pub keys: u64,
     /// Shards that healing has to rebuild.
     pub shards: u64,
+    /// The drive has a new id, and lacks its lost keys until it is healed.
+    pub has_new_id: bool,
 }
 
 struct Rebuild<'a, R: Runtime, S: Storage, T, P> {
@@ -108,22 +119,11 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         memory_bytes: u64,
         peers: &impl Peers,
     ) -> Result<Rebuilt> {
-        let found = superblock::open(&storage).await?.filter(|found| found.format == FORMAT);
-        let mut superblock =
-            found.ok_or(Error::Unavailable { reason: "it does not have the present format" })?;
+        let superblock = superblock::open(&storage).await?.ok_or(NOT_PRESENT_FORMAT)?;
         let turn = async || runtime.sleep(Duration::ZERO).await;
-        let (entries, head) = read_journal(&storage, &superblock, turn).await?;
-        (superblock.root.journal_at, superblock.root.journal_sequence) = (head.at, head.sequence);
-        let old = Loaded::read(&storage, superblock.clone(), memory_bytes / 2, turn).await?;
-        let (is_at_end, old) = (old.head.sequence == head.sequence, old.state);
-        // Only a lost page of the counts is damage that a rebuild can do without.
-        let damage = old.borrow().damage.clone();
-        let is_of_page = |error| old.borrow().index.tree.losses.iter().any(|it| it.error == error);
-        if let Some(damage) = damage.filter(|damage| !is_of_page(damage.clone())) {
-            return Err(damage);
-        }
-        let journaled = Journaled::of(&old.borrow().index, entries).filter(|_| is_at_end);
-        let journaled = journaled.ok_or(Error::Corrupt { what: "journal", at: head.at })?;
+        let (Loaded { state: old, head }, journaled) =
+            read_apart(&storage, superblock, memory_bytes / 2, turn).await?;
+        let superblock = old.borrow().superblock.clone();
         let mut state = State::new(superblock, memory_bytes / 2);
         // Nothing begins by itself.
         state.closing = true;
@@ -139,6 +139,28 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         }
         rebuilt
     }
+}
+
+/// Reads the last checkpoint and the journal, without applying one to the other. Fails where more than index pages is lost.
+pub(super) async fn read_apart<S: Storage>(
+    storage: &S,
+    mut superblock: Superblock,
+    memory_bytes: u64,
+    turn: impl AsyncFn() + Copy,
+) -> Result<(Loaded, Journaled)> {
+    if superblock.format != FORMAT {
+        return Err(NOT_PRESENT_FORMAT);
+    }
+    let (entries, head) = read_journal(storage, &superblock, turn).await?;
+    (superblock.root.journal_at, superblock.root.journal_sequence) = (head.at, head.sequence);
+    let mut loaded = Loaded::read(storage, superblock, memory_bytes, turn).await?;
+    let State { damage, index, .. } = loaded.state.get_mut();
+    let is_of_page = |error: &Error| index.tree.losses.iter().any(|it| it.error == *error);
+    if let Some(damage) = damage.clone().filter(|damage| !is_of_page(damage)) {
+        return Err(damage);
+    }
+    let journaled = Journaled::of(index, entries).filter(|_| loaded.head.sequence == head.sequence);
+    Ok((loaded, journaled.ok_or(Error::Corrupt { what: "journal", at: head.at })?))
 }
 
 /// All entries behind the last checkpoint, and where the journal goes on.
@@ -168,14 +190,16 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
         self.take_keys().await?;
         self.check_unnamed_payloads().await?;
         let has_newer_map = self.take_newer_map();
-        for range in self.lost().keys {
-            if !has_newer_map {
-                return Err(Error::Unavailable { reason: "its set has not decided a newer map" });
+        let (former_id, lost_keys) = (self.drive.id(), self.lost().keys);
+        if has_newer_map || lost_keys.is_empty() {
+            for range in lost_keys {
+                self.restore(range).await?;
             }
-            self.restore(range).await?;
+        } else {
+            self.give_up_vote(lost_keys).await?;
         }
         self.old.check_still_lost().await?;
-        self.drive.write_checkpoint(self.drive.id()).await?;
+        self.drive.write_checkpoint(former_id).await?;
         let lost_pages = self.old.reader.state.borrow().index.tree.losses.count();
         Ok(Rebuilt { lost_pages, ..self.rebuilt })
     }
@@ -267,20 +291,23 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
     async fn take(&mut self, states: Vec<(Key, KeyState)>) -> Result<()> {
         let may_lack_shards = self.lost().has_payloads;
         if may_lack_shards {
-            let (set, position) = {
-                let superblock = &self.drive.state.borrow().superblock;
-                (superblock.set, superblock.position)
-            };
-            let records = states.iter().flat_map(|(_, state)| state.records());
-            let named = records.filter(|record| record.needs_payload()).flat_map(|record| {
-                let here = payloads_here(record, set, position);
-                let layouts = record.payloads().filter(move |it| here.contains(&it.payload));
-                layouts.map(|layout| (layout.payload, Some(usize::from(layout.data_shards))))
-            });
-            self.check_dispensable(named.collect()).await?;
+            self.check_shards_of(states.iter().flat_map(|(_, state)| state.records())).await?;
         }
         self.drive.take_keys(states, may_lack_shards).await?;
         self.drive.write_what_is_due(&|| {}).await
+    }
+
+    async fn check_shards_of(&mut self, records: impl Iterator<Item = &Record>) -> Result<()> {
+        let (set, position) = {
+            let superblock = &self.drive.state.borrow().superblock;
+            (superblock.set, superblock.position)
+        };
+        let named = records.filter(|record| record.needs_payload()).flat_map(|record| {
+            let here = payloads_here(record, set, position);
+            let layouts = record.payloads().filter(move |it| here.contains(&it.payload));
+            layouts.map(|layout| (layout.payload, Some(usize::from(layout.data_shards))))
+        });
+        self.check_dispensable(named.collect()).await
     }
 
     /// No record here names the parts of an object that has a manifest.
@@ -336,16 +363,10 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
     /// Takes the keys of `range` from the peers whose states are lost. They are not settled, so healing checks their shards.
     async fn restore(&mut self, range: KeyRange) -> Result<()> {
         let mut rest = Some(range);
-        while let Some(range) = rest {
-            let keys;
-            (keys, rest) = self.peers.keys(&range).await?;
-            for some in keys.chunks(AT_ONCE) {
-                let mut lost = Vec::new();
-                for key in some {
-                    lost.extend(self.is_lost(key).await?.then_some(key));
-                }
+        while let Some(keys) = self.next_lost_keys(&mut rest).await? {
+            for lost in keys.chunks(AT_ONCE) {
                 let heads = try_join_all(lost.iter().map(|key| self.peers.head(key))).await?;
-                let states = lost.into_iter().zip(heads).filter_map(|(key, head)| {
+                let states = lost.iter().zip(heads).filter_map(|(key, head)| {
                     let ((slot, record), mut state) = (head?, KeyState::default());
                     state.learn(slot, &record).expect("an empty state refuses nothing");
                     Some((key.clone(), state))
@@ -356,6 +377,40 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
             }
         }
         Ok(())
+    }
+
+    /// Gives the drive a new id, if the peers allow that and can do without the lost shards of the keys in `ranges`.
+    async fn give_up_vote(&mut self, ranges: Vec<KeyRange>) -> Result<()> {
+        let refusal = Error::Unavailable { reason: "its set has not decided a newer map" };
+        self.peers.new_id().await.ok_or(refusal.clone())?;
+        for range in ranges {
+            let mut rest = Some(range);
+            while let Some(keys) = self.next_lost_keys(&mut rest).await? {
+                for lost in keys.chunks(AT_ONCE) {
+                    let heads = lost.iter().map(|key| self.peers.possible_heads(key));
+                    let heads = try_join_all(heads).await?;
+                    self.check_shards_of(heads.iter().flatten()).await?;
+                }
+            }
+        }
+        let id = self.peers.new_id().await.ok_or(refusal)?;
+        self.drive.state.borrow_mut().superblock.drive = id;
+        self.rebuilt.has_new_id = true;
+        Ok(())
+    }
+
+    /// The lost keys among the next that the peers list. `rest` is advanced behind them.
+    async fn next_lost_keys(&self, rest: &mut Option<KeyRange>) -> Result<Option<Vec<Key>>> {
+        let Some(range) = rest.take() else { return Ok(None) };
+        let (keys, further) = self.peers.keys(&range).await?;
+        *rest = further;
+        let mut lost = Vec::new();
+        for key in keys {
+            if self.is_lost(&key).await? {
+                lost.push(key);
+            }
+        }
+        Ok(Some(lost))
     }
 
     /// Whether the new index lacks `key`, and neither the journal nor the old index proves that it was absent.

@@ -1,12 +1,14 @@
-//! What the journal says beyond the last checkpoint, worked out without reading a row of the index. A rebuild lays it
-//! over the rows that it can read: a replay would need the rows that the entries replace.
+//! What the journal says beyond the last checkpoint, worked out without reading a row of the index. A rebuild, or a
+//! read-only drive, lays it over the rows that it can read: a replay would need the rows that the entries replace.
 
 use std::collections::BTreeMap;
 
-use super::Index;
+use super::rows::payload_name;
+use super::{Index, KeyEntry, Payload};
 use crate::acceptor::KeyState;
 use crate::format::Entry;
 use crate::request::Certificate;
+use crate::tree::Table;
 use crate::units::{Key, PayloadId};
 
 #[derive(Default)]
@@ -47,11 +49,34 @@ impl Journaled {
         Some(all)
     }
 
+    /// The keys of which the journal has certificates only.
+    pub fn certified_keys(&self) -> impl Iterator<Item = &Key> {
+        self.certificates.keys()
+    }
+
     /// The present state of a key that has `state` in the checkpoint. `None` where [`Self::keys`] has it.
     pub fn update(&self, key: Key, mut state: KeyState) -> Option<(Key, KeyState)> {
         for (certificate, settled) in self.certificates.get(&key).into_iter().flatten() {
             state.certify(*certificate, *settled);
         }
         (!self.keys.contains_key(&key)).then_some((key, state))
+    }
+}
+
+/// These replace a row without reading it, once for each row. Lookups and listings are right afterwards. The counts and the
+/// derived tables are not, so such an index must never be written.
+impl Index {
+    pub fn overlay_key(&mut self, key: &Key, state: KeyState) {
+        for table in [Table::Keys, Table::Spent] {
+            self.tree.set(&table.subject(key.as_bytes()), true, None);
+        }
+        self.keep_key(key, KeyEntry { state: KeyState::default(), mutation: 0 });
+        self.set_key(key, state);
+    }
+
+    pub fn overlay_payload(&mut self, payload: PayloadId, entry: Entry) {
+        self.tree.set(&Table::Payloads.subject(&payload_name(payload)), true, None);
+        self.keep_payload(payload, Payload::default());
+        self.apply(entry);
     }
 }

@@ -7,7 +7,7 @@ use basalt_engine::drive::{Drive, KeyRange, Pace, Peers, Rebuilt};
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Certificate, Refusal, Reply, Request, SetMap};
 use basalt_engine::sim::SimDisk;
-use basalt_engine::units::{Epoch, Incarnation, Key, OperationId, PayloadId, Slot};
+use basalt_engine::units::{DriveId, Epoch, Incarnation, Key, OperationId, PayloadId, Slot};
 use basalt_engine::{Error, Result};
 
 use crate::many::{MEMORY, filled, opened, write};
@@ -26,6 +26,7 @@ struct Others {
     heads: Heads,
     epoch: Epoch,
     have_shards: bool,
+    new_id: Option<DriveId>,
 }
 
 impl Peers for Others {
@@ -42,6 +43,12 @@ impl Peers for Others {
     }
     async fn head(&self, key: &Key) -> Result<Option<(Slot, Record)>> {
         Ok(self.heads.get(key).cloned())
+    }
+    async fn possible_heads(&self, key: &Key) -> Result<Vec<Record>> {
+        Ok(self.heads.get(key).map(|(_, record)| record.clone()).into_iter().collect())
+    }
+    async fn new_id(&self) -> Option<DriveId> {
+        self.new_id
     }
     async fn can_do_without(&self, _: PayloadId, _: Option<usize>) -> bool {
         self.have_shards
@@ -95,7 +102,7 @@ fn healthy(in_journal: usize) -> (SimDisk, Others) {
         }
         heads
     });
-    (disk, Others { heads, epoch: Epoch(EPOCH.0 + 1), have_shards: true })
+    (disk, Others { heads, epoch: Epoch(EPOCH.0 + 1), have_shards: true, new_id: None })
 }
 
 /// Runs `check` on a copy of the drive for each block of its pieces, with a flipped bit in that block.
@@ -262,6 +269,32 @@ fn a_rebuild_gives_up_nothing_without_a_newer_map_or_the_shards_of_others() {
         }
     });
     assert!(refused[0] > 0 && refused[1] > 0, "{refused:?}");
+}
+
+#[test]
+fn without_a_newer_map_lost_keys_cost_the_drive_its_id() {
+    let (new_id, mut renamed, mut refused) = (DriveId(77), 0, 0);
+    with_each_block_corrupt(10, |disk, block, others| {
+        let others = Others { epoch: EPOCH, new_id: Some(new_id), ..others.clone() };
+        disk.record();
+        let copy = disk.take_recording().image_at(0, 1);
+        let without_shards = rebuild(&copy, &Others { have_shards: false, ..others.clone() });
+        let rebuilt = rebuild(disk, &others).unwrap_or_else(|error| panic!("{block}: {error}"));
+        assert_eq!(without_shards.is_err(), rebuilt.shards > 0, "block {block}");
+        refused += usize::from(without_shards.is_err());
+        renamed += usize::from(rebuilt.has_new_id);
+        audit(disk);
+        opened(disk, async move |drive, _| {
+            assert_eq!(drive.id() == new_id, rebuilt.has_new_id);
+            for (key, known) in &others.heads {
+                match digest(drive, key).await.slots.pop() {
+                    Some(newest) => assert_eq!(newest.slot, known.0, "{key:?}"),
+                    None => assert!(rebuilt.has_new_id, "a voting drive has lost {key:?}"),
+                }
+            }
+        });
+    });
+    assert!(renamed > 0 && refused > 0, "{renamed} {refused}");
 }
 
 #[test]

@@ -36,16 +36,28 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     ) {
         let same = Weak::ptr_eq(&self.read_again.borrow(), &Rc::downgrade(drive));
         let Some(damage) = drive.damaged().filter(|_| !same) else { return };
-        tracing::error!(
-            drive = self.bay.name(),
-            set = self.set.0,
-            %damage,
-            "drive is damaged: its journal or index lost acknowledged state. It only helps to read payloads, and \
-             is read again now and then, in case it was only read wrong. If this lasts for {} s and all other \
-             drives of its set are sound, it is repaired from these, unless it is too full for a second index: then \
-             put an empty drive in its place. Look at the health of its device",
-            patience.as_secs()
-        );
+        let (name, set) = (self.bay.name(), self.set.0);
+        if drive.is_read_only() {
+            tracing::error!(
+                drive = name,
+                set,
+                %damage,
+                "drive is damaged: it cannot read an index page that it needs for writing. It serves reads of all \
+                 other keys, and reads the page again now and then. Check the health of its device. If this lasts, \
+                 copy the objects to another store"
+            );
+        } else {
+            tracing::error!(
+                drive = name,
+                set,
+                %damage,
+                "drive is damaged: its journal or index lost acknowledged state. It only helps to read payloads, and \
+                 is read again now and then, in case it was only read wrong. Lost index pages are rebuilt at once. \
+                 A lost journal or manifest is repaired after {} s if all other drives of its set are healthy. If the \
+                 drive is too full for a second index, put an empty drive in its place. Check the health of its device",
+                patience.as_secs()
+            );
+        }
         self.read_again.replace(Rc::downgrade(drive));
         let (host, drive, store) = (self.clone(), Rc::downgrade(drive), store.clone());
         self.runtime.spawn(async move {

@@ -2,15 +2,17 @@
 //!
 //! The pages are read again first, since one bad read may be the fault of a cable or a controller. If they stay
 //! unreadable, the drive goes offline, rebuilds its index ([`Drive::rebuild_index`]) and is opened again. Drives of a set
-//! take turns: each decides a newer map first, and goes offline only if it has not been given that map by then.
+//! take turns: each decides a newer map first, and goes offline only if it has not been given that map by then. If
+//! damage has cost the set its write quorum, one drive gives up its vote instead ([`OtherDrives`]).
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error;
-use basalt_engine::drive::{Drive, Rebuilt};
+use basalt_engine::drive::{Drive, KeyRange, Rebuilt};
 use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::units::Key;
 use basalt_net::mailbox::Mailbox;
 
 use super::{Bay, Host};
@@ -117,7 +119,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 drive = name,
                 set,
                 pages = drive.unreadable_pages(),
-                first_range = ?drive.lost_ranges().keys.first(),
+                first_range = drive.lost_ranges().keys.first().map(describe),
                 %error,
                 "pages of the drive's index are unreadable: the drive fails requests for their keys until its index is \
                  rebuilt. Check the health of the device"
@@ -135,7 +137,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         {
             return Step::Salvage;
         }
-        match self.can_rebuild(drive, &others).await {
+        match self.can_rebuild(drive, &others, patience).await {
             Ok(()) => Step::Rebuild,
             Err(error) => {
                 self.retry_later(&error, CHECK_AFTER_MAX);
@@ -149,6 +151,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         &self,
         drive: &Drive<R, B::Storage>,
         others: &OtherDrives<M, R>,
+        patience: Duration,
     ) -> Result<(), Error> {
         let (lost, refuse) = (drive.lost_ranges(), |reason| Err(Error::Unavailable { reason }));
         if drive.keeps_former_format() || self.is_candidate(drive) {
@@ -160,13 +163,20 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         if !drive.has_room_for_salvage().await {
             return refuse("it has no space for a second index");
         }
-        if drive.damaged().is_none() && !others.allow_going_offline().await {
+        if drive.damaged().is_none()
+            && !others.allow_going_offline().await
+            && !others.need_a_newcomer(self.is_overdue(patience)).await
+        {
             return refuse("too many other drives of its set are offline or healing");
         }
         for range in lost.keys {
             others.cover(range).await?;
         }
         Ok(())
+    }
+
+    fn is_overdue(&self, patience: Duration) -> bool {
+        self.index_repair.since.get().is_some_and(|it| self.runtime.now().since(it) >= patience)
     }
 
     fn retry_later(&self, error: &dyn std::fmt::Display, delay_max: Duration) {
@@ -192,8 +202,14 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         let mut others = OtherDrives::of(store, self.set, self.position);
         others.note_closed_buckets().await;
         let map = others.decide_newer_map().await;
+        let is_needed_as_newcomer =
+            map.is_err() && others.need_a_newcomer(self.is_overdue(patience)).await;
+        if is_needed_as_newcomer {
+            others.allow_giving_up_vote();
+        }
         // A drive that is damaged as a whole is of no use online, and needs no newer map unless it has lost keys.
         let is_turn = match (&map, drive.damaged()) {
+            _ if is_needed_as_newcomer => true,
             (Ok(_), Some(_)) => true,
             (Err(_), Some(_)) => drive.lost_ranges().keys.is_empty(),
             (Ok(map), None) => others.allow_going_offline().await && drive.map().epoch < map.epoch,
@@ -218,7 +234,16 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             Drive::rebuild_index(runtime, storage, self.sizes.memory_bytes, &others).await
         };
         match rebuild.await {
-            Ok(Rebuilt { lost_pages, keys, shards }) => {
+            Ok(Rebuilt { lost_pages, has_new_id: true, .. }) => {
+                self.index_repair.reset();
+                tracing::info!(
+                    drive = self.bay.name(),
+                    set = self.set.0,
+                    lost_pages,
+                    "the drive's index was rebuilt without its lost keys: the drive joins its set again and is healed"
+                );
+            }
+            Ok(Rebuilt { lost_pages, keys, shards, .. }) => {
                 self.index_repair.reset();
                 tracing::info!(
                     drive = self.bay.name(),
@@ -264,4 +289,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
         true
     }
+}
+
+fn describe(KeyRange { after, last }: &KeyRange) -> String {
+    let name = |key: &Key| format!("{:?}", String::from_utf8_lossy(key.name()));
+    let after = after.as_ref().map_or("the start".to_owned(), name);
+    format!("from {after} to {}", last.as_ref().map_or("the end".to_owned(), name))
 }

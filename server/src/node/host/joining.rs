@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use basalt_engine::Error;
 use basalt_engine::drive::{Drive, Format};
+use basalt_engine::error::Class;
 use basalt_engine::generation::is_left_behind;
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::seam::Runtime;
@@ -57,7 +58,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             return Ok(());
         }
         // It says nothing by a map in which it still votes.
-        self.open_under(Some(map), Freshness::Current).await.map_err(|error| text(&error))?;
+        self.open_to_join(identity.drive, map).await.map_err(|error| text(&error))?;
         self.join(identity.drive, store).await.map_err(|error| text(&error))
     }
 
@@ -88,14 +89,17 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         if map.drives.contains(&Member { drive, voting: true }) {
             return self.open_under(None, Freshness::OutOfDate).await.map_err(|error| text(&error));
         }
-        if let Err(error) = self.open_under(Some(map), Freshness::Current).await {
-            // A drive cannot forget keys that it cannot read, and only an open drive rebuilds its index.
-            if matches!(error, Error::Corrupt { .. }) {
-                self.to_salvage.set(Some(drive));
-            }
-            return Err(text(&error));
-        }
+        self.open_to_join(drive, map).await.map_err(|error| text(&error))?;
         self.join(drive, store).await.map_err(|error| text(&error))
+    }
+
+    /// A drive that is too damaged to take over `map` is salvaged, because only an open drive rebuilds its index.
+    async fn open_to_join(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
+        let opened = self.open_under(Some(map), Freshness::Current).await;
+        if opened.as_ref().is_err_and(|error| error.class() == Class::Drive) {
+            self.to_salvage.set(Some(drive));
+        }
+        opened
     }
 
     /// Formats an empty place, if that may be, and has the new drive join the set.

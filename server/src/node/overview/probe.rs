@@ -17,6 +17,7 @@ use crate::node::places::Places;
 use crate::node::silence;
 use crate::object::Store;
 use crate::object::redundancy::{UNSETTLED_MAX, Unsettled};
+use crate::object::repair::membership::map_key;
 
 /// How long drives may take to answer: a second in which the core listens.
 const PATIENCE_NAPS: u32 = 4;
@@ -36,7 +37,7 @@ pub(super) async fn drives<M: Mailbox, R: Runtime>(
     // The probe reads nothing, and only a drive that serves requests answers it.
     let mut probes = ask(Request::Holds { payloads: Vec::new() });
     let mut answers = Answers::default();
-    let Answers { statuses: reported, serving, refusing, failing } = &mut answers;
+    let Answers { statuses: reported, serving, refusing, failing, .. } = &mut answers;
     let collect_statuses = async {
         while let Some((drive, reply)) = statuses.next().await {
             if let Reply::Status(status) = reply {
@@ -54,6 +55,15 @@ pub(super) async fn drives<M: Mailbox, R: Runtime>(
         }
     };
     within_patience(store.runtime(), join(collect_statuses, collect_probes)).await;
+    if all.len() == 1 && answers.failing == all {
+        let mut digest = ask(Request::Digest { key: map_key(set), payload: false });
+        let collect_digest = async {
+            if let Some((drive, Reply::Digest(_))) = digest.next().await {
+                answers.read_only.insert(drive);
+            }
+        };
+        within_patience(store.runtime(), collect_digest).await;
+    }
     let parity = usize::from(places.parity(usize::from(set.0)).standard);
     SetState::new(set, parity, &store.map(set), answers)
 }

@@ -59,7 +59,8 @@ pub(crate) enum DriveState {
     Healing,
     /// It reports its status but serves no requests: its set has not admitted it yet.
     Joining,
-    /// It cannot read its manifest or journal, and counts towards no quorum.
+    /// It cannot read its manifest or journal, and counts towards no quorum; unless it is
+    /// the only drive of its set, and still answers reads.
     Damaged,
     Offline,
 }
@@ -91,6 +92,8 @@ pub(crate) struct Answers {
     pub(crate) refusing: DriveSet,
     /// Drives that failed it with an error of their storage.
     pub(crate) failing: DriveSet,
+    /// Those of the failing drives that still answer reads.
+    pub(crate) read_only: DriveSet,
 }
 
 /// An erasure set as one look found it.
@@ -103,6 +106,8 @@ pub(crate) struct SetState {
     pub(crate) members: Vec<Member>,
     /// By position.
     states: Vec<DriveState>,
+    /// Damaged drives that count towards the read quorum.
+    read_only: DriveSet,
     /// The drives that reported their status, whatever their state.
     pub(crate) drives: Vec<(DriveIndex, DriveStatus)>,
     /// Objects are pending heal, not counting writes in flight.
@@ -113,7 +118,7 @@ pub(crate) struct SetState {
 impl SetState {
     /// `known` is the map of the core that looks, which may be older than those of the drives.
     pub(crate) fn new(set: SetIndex, parity: usize, known: &SetMap, answers: Answers) -> Self {
-        let Answers { mut statuses, serving, refusing, failing } = answers;
+        let Answers { mut statuses, serving, refusing, failing, read_only } = answers;
         statuses.sort_by_key(|(drive, _)| *drive);
         let reported = statuses.iter().map(|(_, status)| &status.map);
         let maps = reported.filter(|map| map.drive_count() == known.drive_count()).chain([known]);
@@ -139,6 +144,7 @@ impl SetState {
             data_drives: members.len() - parity,
             members,
             states,
+            read_only,
             drives: statuses,
             has_backlog: false,
             works: Works::new(),
@@ -154,7 +160,7 @@ impl SetState {
         let voting = (self.voters() - stopped).len();
         let online = voting + (self.with(DriveState::Healing) - stopped).len();
         let sound = (self.with(DriveState::Voting) - stopped).len();
-        if voting < self.read_quorum() {
+        if voting + (self.read_only - stopped).len() < self.read_quorum() {
             State::Unavailable
         } else if online < self.write_quorum() {
             State::ReadOnly
@@ -225,6 +231,7 @@ mod tests {
             ("vvvd", State::Degraded),
             ("vvpp", State::Degraded),
             ("p", State::Degraded),
+            ("r", State::ReadOnly),
             ("vvvj", State::Degraded),
             ("vvh-", State::Degraded),
             ("vv--", State::ReadOnly),

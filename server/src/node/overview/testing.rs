@@ -59,7 +59,8 @@ pub(crate) fn set(number: u16, drives: u8, answering: &[u8], blank: &[u8]) -> Se
     looked_at(number, &map, answers)
 }
 
-/// Set 0 with a letter for each drive: `v`oting, `h`ealing, `j`oining, `d`amaged, `p`artly damaged, or `-` for offline.
+/// Set 0 with a letter for each drive: `v`oting, `h`ealing, `j`oining, `d`amaged, `p`artly damaged, `r`ead-only, or
+/// `-` for offline.
 pub(crate) fn drawn(drives: &str) -> SetState {
     let with = |letters: &str| -> Vec<u8> {
         (0..)
@@ -68,13 +69,13 @@ pub(crate) fn drawn(drives: &str) -> SetState {
             .map(|(at, _)| at)
             .collect()
     };
-    let (map, mut answers) = answers(0, drives.len() as u8, &with("vhjdp"), &with("h"));
+    let (map, mut answers) = answers(0, drives.len() as u8, &with("vhjdpr"), &with("h"));
     for (position, status) in &mut answers.statuses {
         status.unreadable_pages = with("p").contains(&position.0).into();
     }
-    let [serving, refusing, failing]: [DriveSet; 3] =
-        ["vhp", "j", "d"].map(|letters| with(letters).into_iter().map(DriveIndex).collect());
-    looked_at(0, &map, Answers { serving, refusing, failing, ..answers })
+    let [serving, refusing, failing, read_only]: [DriveSet; 4] =
+        ["vhp", "j", "dr", "r"].map(|letters| with(letters).into_iter().map(DriveIndex).collect());
+    looked_at(0, &map, Answers { serving, refusing, failing, read_only, ..answers })
 }
 
 /// Writes an object that is large enough to be erasure-coded.

@@ -3,6 +3,9 @@
 //!
 //! For the lost keys this does what [`super::membership`] does for a new drive. A newer map ends every ballot in which the
 //! drive took part, and only voting drives that have installed that map are asked.
+//!
+//! Half of a set's drives can read every key, but cannot decide a map. If the other half is damaged, one of those gives up its
+//! vote. As a newcomer it completes the write quorum, and the others rebuild their indexes as usual.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +14,7 @@ use basalt_engine::record::Record;
 use basalt_engine::request::{DriveStatus, Member, Reply, Request, SetMap};
 use basalt_engine::seam::Runtime;
 use basalt_engine::subset::DriveSet;
-use basalt_engine::units::{DriveIndex, Incarnation, Key, PayloadId, SetIndex, Slot};
+use basalt_engine::units::{DriveId, DriveIndex, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_engine::{Error as DriveError, Result as DriveResult};
 use basalt_net::mailbox::Mailbox;
 
@@ -34,13 +37,15 @@ pub struct OtherDrives<M: Mailbox, R: Runtime> {
     sources: DriveSet,
     map: Option<SetMap>,
     closed: BTreeSet<Incarnation>,
+    may_give_up_vote: bool,
 }
 
 impl<M: Mailbox, R: Runtime> OtherDrives<M, R> {
     /// All drives of `set` but the one at `position`.
     pub fn of(store: &Store<M, R>, set: SetIndex, position: DriveIndex) -> Self {
         let sources = store.voting_drives(set) - DriveSet::one(position);
-        Self { store: store.clone(), set, position, sources, map: None, closed: BTreeSet::new() }
+        let (store, closed) = (store.clone(), BTreeSet::new());
+        Self { store, set, position, sources, map: None, closed, may_give_up_vote: false }
     }
 
     fn all(&self) -> DriveSet {
@@ -88,9 +93,37 @@ impl<M: Mailbox, R: Runtime> OtherDrives<M, R> {
     /// How many other drives are offline, do not vote, are damaged as a whole, or have a status that is not `wanted`.
     async fn missing(&self, wanted: impl Fn(&DriveStatus) -> bool) -> usize {
         let voting = self.voting().await.into_iter().filter(|(_, status)| wanted(status));
+        let voting = voting.map(|(drive, _)| drive).collect();
+        self.others().len() - self.able_to_decide_map(voting).await.len()
+    }
+
+    /// Those of `drives` that can read the register of the set's map.
+    async fn able_to_decide_map(&self, drives: DriveSet) -> DriveSet {
         let digest = Request::Digest { key: map_key(self.set), payload: false };
-        let digests = self.ask(voting.map(|(drive, _)| drive).collect(), digest).await;
-        self.others().len() - digests.values().filter(|it| matches!(it, Reply::Digest(_))).count()
+        let replies = self.ask(drives, digest).await.into_iter();
+        replies.filter(|(_, reply)| matches!(reply, Reply::Digest(_))).map(|(at, _)| at).collect()
+    }
+
+    /// Whether this drive should give up its vote, so that the set can decide a map again. With `is_overdue` it does
+    /// not wait for offline drives, or for another damaged drive to do so.
+    pub async fn need_a_newcomer(&self, is_overdue: bool) -> bool {
+        let voting = self.voting().await;
+        let online: DriveSet = voting.keys().copied().collect();
+        let able = self.able_to_decide_map(online | DriveSet::one(self.position)).await;
+        let is_healthy =
+            |at: &DriveIndex| voting.get(at).is_some_and(|it| it.unreadable_pages == 0);
+        let healthy = able.iter().filter(is_healthy).count();
+        let is_first = (self.all() - able).iter().next() == Some(self.position);
+        let quorums = self.store.quorums(self.set);
+        !able.contains(self.position)
+            && able.len() < quorums.accept
+            && healthy >= quorums.read
+            && (is_overdue || (is_first && online == self.others()))
+    }
+
+    /// Lets the rebuild give the drive a new id, where it has no newer map.
+    pub fn allow_giving_up_vote(&mut self) {
+        self.may_give_up_vote = true;
     }
 
     /// Whether the set still reads and writes without the drive, or has all of its other drives.
@@ -178,6 +211,32 @@ impl<M: Mailbox, R: Runtime> Peers for OtherDrives<M, R> {
             tracing::warn!(set = self.set.0, ?key, %error, "a key cannot be restored from the other drives yet");
             TOO_FEW
         })
+    }
+
+    async fn possible_heads(&self, key: &Key) -> DriveResult<Vec<Record>> {
+        let request = Request::Digest { key: key.clone(), payload: false };
+        let digests = self.ask(self.sources, request).await.into_values();
+        let digests = digests.filter_map(|reply| match reply {
+            Reply::Digest(digest) => Some(digest),
+            _ => None,
+        });
+        let digests: Vec<_> = digests.collect();
+        if digests.len() < self.store.quorums(self.set).read {
+            return Err(TOO_FEW);
+        }
+        let slots = || digests.iter().flat_map(|digest| &digest.slots);
+        let decided = slots().filter(|it| it.certified).map(|it| it.slot).max();
+        let newest = slots().filter(|it| Some(it.slot) >= decided);
+        Ok(newest.filter_map(|it| Some(it.accepted.as_ref()?.1.clone())).collect())
+    }
+
+    async fn new_id(&self) -> Option<DriveId> {
+        if !self.may_give_up_vote {
+            return None;
+        }
+        let healthy = self.others().len() - self.missing(|it| it.unreadable_pages == 0).await;
+        (healthy >= self.store.quorums(self.set).read)
+            .then(|| DriveId(self.store.runtime().random_u128()))
     }
 
     async fn can_do_without(&self, payload: PayloadId, data_shards: Option<usize>) -> bool {

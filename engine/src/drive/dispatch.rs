@@ -1,0 +1,115 @@
+//! Which requests a drive serves in its present condition, and which method answers each.
+
+use std::rc::Rc;
+
+use super::{Begun, Drive, Selection};
+use crate::error::Result;
+use crate::request::{Reply, Request};
+use crate::seam::{Runtime, Storage};
+use crate::tree::Table;
+
+impl<R: Runtime, S: Storage> Drive<R, S> {
+    /// Answers a request.
+    pub async fn handle(self: &Rc<Self>, request: Request) -> Reply {
+        match self.begin(request) {
+            Begun::Answered(reply) => reply,
+            Begun::Until(pending) => self.finish(pending).await,
+            Begun::Later(request) => self.handle_later(request).await,
+        }
+    }
+
+    /// Answers a request that [`Self::begin`] gave back.
+    pub(super) async fn handle_later_uncontained(self: &Rc<Self>, request: Request) -> Reply {
+        if let Err(error) = self.check_fit_for(&request) {
+            return Reply::Failed(error);
+        }
+        let reply = match request {
+            Request::Digest { key, payload } => self.digest(&key, payload).await,
+            Request::ReadSmall { payload } => self.read_small(payload).await.map(Reply::Small),
+            // Their futures are long, and every read would be moved about with room for them.
+            request => Box::pin(self.dispatch(request)).await,
+        };
+        // What was fenced meanwhile answers nothing.
+        reply.and_then(|reply| self.journal.check().map(|()| reply)).unwrap_or_else(Reply::Failed)
+    }
+
+    fn check_fit_for(&self, request: &Request) -> Result<()> {
+        let is_served_if_damaged = match request {
+            Request::ReadRun { .. }
+            | Request::ReadSmall { .. }
+            | Request::Scan { .. }
+            | Request::ClaimClosing { .. }
+            | Request::Status => true,
+            Request::Digest { .. } | Request::List(_) | Request::Fingerprint(_) => {
+                self.is_read_only()
+            }
+            _ => false,
+        };
+        if is_served_if_damaged { self.check_open() } else { self.check_sound() }
+    }
+
+    async fn dispatch(self: &Rc<Self>, request: Request) -> Result<Reply> {
+        let reply = match request {
+            Request::Digest { .. } | Request::ReadSmall { .. } => unreachable!("it was answered"),
+            Request::Prepare { epoch, key, slot, ballot, base } => {
+                self.prepare(epoch, key, slot, ballot, base).await
+            }
+            Request::Accept { .. } | Request::Certify { .. } | Request::StageSmall { .. } => {
+                self.do_with_room(request).await
+            }
+            Request::Learn { epoch, key, slot, record, copy } => {
+                self.learn(epoch, key, slot, record, copy).await
+            }
+            Request::Trim { key, certificate } => self.trim(key, certificate).await,
+            Request::Abandon { epoch, key, slot, ballot } => {
+                self.abandon(epoch, key, slot, ballot).await
+            }
+            Request::StageOpen { payload, key, operation, length_blocks } => {
+                self.stage_open(payload, key, operation, length_blocks).await
+            }
+            Request::StageWrite { payload, run, buffer } => {
+                self.stage_write(payload, run, buffer).await
+            }
+            Request::StageSeal { payload } => self.stage_seal(payload).await,
+            Request::Discard { payload } => self.discard(payload).await,
+            Request::Release { payload } => self.release(payload).await,
+            Request::Holds { payloads } => self.holds(&payloads).await,
+            Request::Keep { payloads } => self.keep(&payloads).await,
+            Request::ReadRun { payload, first_block, blocks } => {
+                self.read_run(payload, first_block, blocks).await
+            }
+            Request::DoubtShard { payload, key } => self.doubt_shard(payload, key).await,
+            Request::List(request) => self.list(&request).await,
+            Request::Fingerprint(request) => self.fingerprint(&request).await,
+            Request::Scan { after, limit } => self.scan(Selection::All, after, limit).await,
+            Request::HashRange { after, limit } => self.hash_range(after, limit).await,
+            Request::Unsettled { after, limit } => {
+                self.scan(Selection::Unsettled, after, limit).await
+            }
+            Request::Relocated { after, limit } => {
+                self.unnamed(Table::Relocated, after, limit).await
+            }
+            Request::Orphans { after, limit } => self.unnamed(Table::Orphans, after, limit).await,
+            Request::CloseBucket { incarnation } => self.close_bucket(incarnation).await,
+            Request::ClaimClosing { incarnation, by } => {
+                self.state.borrow_mut().claim_closing(incarnation, by);
+                Ok(Reply::Done)
+            }
+            Request::ReopenBucket { incarnation, by } => self.reopen_bucket(incarnation, by).await,
+            Request::InstallMap { map } => {
+                self.fence_if_left_behind(&map)?;
+                self.install_map(map).await
+            }
+            Request::Pending { after, limit } => self.scan(Selection::Pending, after, limit).await,
+            Request::Spent { epoch, after, limit } => self.spent(epoch, after, limit).await,
+            Request::Purge { epoch, keys } => self.purge(epoch, &keys).await,
+            Request::Closed { after, limit } => Ok(self.closed(after, limit)),
+            Request::Status => Ok(Reply::Status(Box::new(self.status()))),
+            Request::Usage { after, limit } => Ok(self.usage(after, limit)),
+        }?;
+        if self.state.borrow().index.tree.runs().are_littered() && self.unreadable_pages() == 0 {
+            self.merge_runs();
+        }
+        Ok(reply)
+    }
+}
