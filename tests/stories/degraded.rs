@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::Spawn;
 use basalt_engine::sim::{Latency, SimDisk, WallSkew};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_server::object::Error;
@@ -142,20 +143,15 @@ fn the_schedule_of_the_comparison_survives_restarts() {
 #[test]
 fn a_set_that_was_mostly_restored_answers_nothing_old() {
     tell(1, Setting { nodes: 4, ..Setting::default() }, async |story: &Story| {
-        let disk = |position: usize| story.machine.places[0][position].disk().expect("it is there");
-        let snapshot = |position| {
-            disk(position).record();
-            disk(position).take_recording().image_at(0, 1)
-        };
         story.pass(5 * SECOND).await;
-        let snapshots: Vec<SimDisk> = (0..3).map(snapshot).collect();
+        let snapshots: Vec<SimDisk> = (0..3).map(|at| snapshot_of(&disk_at(story, at))).collect();
         story.put("new", OBJECT_BYTES).await.expect("all drives are online");
         story.pass(5 * SECOND).await;
         for (_, host) in story.shared.hosts().values() {
             story.shared.witness.excuse(host.drive().expect("it is online").id());
         }
         (0..4).for_each(|node| fleet::kill(&story.machine, &story.shared, node, false));
-        snapshots.iter().enumerate().for_each(|(position, old)| disk(position).swap(old));
+        snapshots.iter().enumerate().for_each(|(at, old)| disk_at(story, at).swap(old));
         story.restart().await;
         for _ in 0..10 {
             for node in story.shared.serving() {
@@ -164,5 +160,72 @@ fn a_set_that_was_mostly_restored_answers_nothing_old() {
             }
             story.pass(3 * SECOND).await;
         }
+    });
+}
+
+fn disk_at(story: &Story, position: usize) -> SimDisk {
+    story.machine.places[0][position].disk().expect("it is there")
+}
+
+fn snapshot_of(disk: &SimDisk) -> SimDisk {
+    disk.record();
+    disk.take_recording().image_at(0, 1)
+}
+
+/// Writes the same keys again and again for `seconds`, so that watermarks rise.
+async fn overwrite(story: &Story, seconds: usize, bytes: usize) {
+    for step in 0..4 * seconds {
+        story.put(&format!("key {}", step % 4), bytes).await.expect("a write quorum is online");
+        story.pass(SECOND / 4).await;
+    }
+    story.pass(5 * SECOND).await;
+}
+
+#[test]
+fn a_drive_stays_out_of_a_set_that_was_restored_without_it() {
+    tell(2, Setting { nodes: 4, ..Setting::default() }, async |story: &Story| {
+        overwrite(story, 3, OBJECT_BYTES).await;
+        let snapshots: Vec<_> = (0..3).map(|at| snapshot_of(&disk_at(story, at))).collect();
+        overwrite(story, 3, OBJECT_BYTES + 1).await;
+        (0..4).for_each(|node| fleet::kill(&story.machine, &story.shared, node, false));
+        story.shared.witness.forget_history();
+        snapshots.iter().enumerate().for_each(|(at, old)| disk_at(story, at).swap(old));
+        story.machine.places[0][3].unplug();
+        story.start(&story.machine).await;
+        // The restored drives' watermarks overtake the copies on the fourth.
+        overwrite(story, 20, OBJECT_BYTES + 2).await;
+
+        // The newer drive reaches only two of them at first.
+        let places = &story.machine.places[0];
+        places[2].unplug();
+        story.pass(5 * SECOND).await;
+        places[3].plug_in();
+        story.pass(30 * SECOND).await;
+        assert_eq!(story.store().muster(SetIndex(0)).await.missing, 2);
+        places[2].plug_in();
+        story.pass(30 * SECOND).await;
+        assert_eq!(story.store().muster(SetIndex(0)).await.missing, 1);
+        overwrite(story, 1, OBJECT_BYTES + 3).await;
+        story.read("key 0", 1, OBJECT_BYTES + 3).await.expect("the restored set goes on");
+    });
+}
+
+#[test]
+fn a_drive_that_is_overwritten_with_an_old_copy_while_it_is_open_is_healed() {
+    tell(3, Setting::default(), async |story: &Story| {
+        let (disk, epoch) = (disk_at(story, 0), story.store().map(SetIndex(0)).epoch);
+        overwrite(story, 3, OBJECT_BYTES).await;
+        let snapshot = snapshot_of(&disk);
+        overwrite(story, 3, OBJECT_BYTES + 1).await;
+        let (owner, host) = story.shared.hosts()[&(SET, DriveIndex(0))].clone();
+        let drive = host.drive().expect("it is online");
+        story.shared.witness.excuse(drive.id());
+        owner.spawn(async move { drive.checkpoint().await.expect("the drive is well") });
+        story.pass(SECOND).await;
+        disk.overwrite_with(&snapshot);
+        story.pass(60 * SECOND).await;
+        assert!(story.store().map(SetIndex(0)).epoch > epoch, "the drive never lost its vote");
+        story.machine.places[0][2..].iter().for_each(|place| place.unplug());
+        story.read("key 0", 1, OBJECT_BYTES + 1).await.expect("the drive has its shard again");
     });
 }

@@ -93,6 +93,11 @@ impl Witness {
         self.judge.borrow_mut().excuse(drive);
     }
 
+    /// The set continues from a snapshot, and may decide its later slots differently.
+    pub fn forget_history(&self) {
+        self.judge.take();
+    }
+
     /// How many versions are decided to be lost, and how many answers were judged.
     pub fn verdict(&self) -> (usize, u64) {
         let judge = self.judge.borrow();

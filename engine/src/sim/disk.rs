@@ -255,6 +255,13 @@ impl SimDisk {
         state.apply(Step::Truncate { length: length.0 });
     }
 
+    /// The contents of `other` are moved onto this device. The opening goes on.
+    pub fn overwrite_with(&self, other: &Self) {
+        let state = &mut *self.state.borrow_mut();
+        state.scatter_in_flight();
+        state.medium = mem::take(&mut other.state.borrow_mut().medium);
+    }
+
     /// The two devices change places. Both openings end.
     pub fn swap(&self, other: &Self) {
         let (mine, theirs) = (&mut *self.state.borrow_mut(), &mut *other.state.borrow_mut());

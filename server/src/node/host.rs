@@ -334,7 +334,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                     self.warn_not_demoted(reason);
                 }
             }
-            Ok(()) if self.rollback.is_unchecked() => {}
+            Ok(()) if self.rollback.is_unchecked() || self.rollback.has_diverged() => {}
             Ok(()) if self.is_candidate(drive) => {
                 if let Err(error) = self.join(drive.id(), store).await {
                     tracing::warn!(drive = self.bay.name(), %error, "drive cannot join its set yet");

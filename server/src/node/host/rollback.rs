@@ -4,6 +4,9 @@
 //! copies on the other drives. If a copy is higher, the drive is *out of date*. It then serves shards, which have
 //! checksums, and helps like an empty drive to decide the map in which it loses its vote. After that it is healed like
 //! any drive that joins its set. Drives that were unreachable at the opening are asked until they answer.
+//!
+//! If instead a write quorum of the others went back, the drive has *diverged*: its keys may have other records in the same
+//! slots. It stays out until the operator has chosen one history.
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -20,7 +23,7 @@ use futures_channel::oneshot;
 use futures_util::future::select;
 
 use super::{Bay, Host, asks_a_candidate};
-use crate::object::repair::watermark::{Comparison, Watermark};
+use crate::object::repair::watermark::{Comparison, Divergence, Watermark};
 use crate::object::{Error, Store};
 
 /// How long an unchecked drive waits for other nodes: once a read quorum of other drives has answered, and before.
@@ -43,6 +46,9 @@ pub(super) enum Freshness {
     OutOfDate,
     /// Out of date, and taking over the map in which it does not vote.
     Rejoining,
+    /// Too few drives have answered to rule that out.
+    PossiblyDiverged,
+    Diverged,
 }
 
 /// What a host does with a request.
@@ -59,6 +65,8 @@ pub(super) struct RollbackCheck {
     freshness: Cell<Freshness>,
     /// The other drives whose copies were found not to be higher.
     compared: Cell<DriveSet>,
+    /// The drive is known not to have diverged.
+    shares_history: Cell<bool>,
     /// The drive has changed since its watermark was last raised.
     has_changed: Cell<bool>,
     /// Why the drive could not be demoted, as last logged.
@@ -74,6 +82,7 @@ impl RollbackCheck {
     pub(super) fn reset(&self, freshness: Freshness) {
         self.freshness.set(freshness);
         self.compared.set(DriveSet::EMPTY);
+        self.shares_history.set(false);
         self.has_changed.set(true);
         self.obstacle.take();
         self.step.take();
@@ -86,6 +95,10 @@ impl RollbackCheck {
 
     pub(super) fn is_unchecked(&self) -> bool {
         self.freshness.get() == Freshness::Unchecked
+    }
+
+    pub(super) fn has_diverged(&self) -> bool {
+        matches!(self.freshness.get(), Freshness::PossiblyDiverged | Freshness::Diverged)
     }
 
     pub(super) fn note_change(&self) {
@@ -125,7 +138,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             (Freshness::Current, _) | (_, Request::ReadRun { .. } | Request::ReadSmall { .. }) => {
                 Screened::Serve
             }
-            (Freshness::Unchecked | Freshness::OutOfDate, request) if reads_watermark(request) => {
+            (freshness, request)
+                if freshness != Freshness::Rejoining && reads_watermark(request) =>
+            {
                 Screened::Serve
             }
             (Freshness::Unchecked, _) => {
@@ -144,6 +159,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 Screened::Serve
             }
             (Freshness::OutOfDate | Freshness::Rejoining, _) => OUT_OF_DATE,
+            (Freshness::PossiblyDiverged | Freshness::Diverged, _) => {
+                Screened::Refuse("its set was restored without it")
+            }
         }
     }
 
@@ -185,13 +203,16 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         if check.is_unchecked() {
             self.check_at_opening(drive, store, others).await;
             check.requests.take();
-        } else if self.keeps_watermark(drive) {
+        } else if self.keeps_watermark(drive)
+            || check.freshness.get() == Freshness::PossiblyDiverged
+        {
             self.compare(drive, store, others, ANSWER_DEADLINE).await;
+            self.check_divergence(drive, store, ANSWER_DEADLINE).await;
         }
         // No write succeeds without a write quorum, and a drive that is out of date must not overtake its copies.
         let has_quorum = check.compared.get().len() + 1 >= Quorums::of(drives).accept;
         let is_due = check.has_changed.get() && self.runtime.now() >= next_raise.get();
-        if is_due && has_quorum && self.keeps_watermark(drive) {
+        if is_due && has_quorum && check.shares_history.get() && self.keeps_watermark(drive) {
             next_raise.set(self.runtime.now().plus(RAISE_INTERVAL_PER_DRIVE * drives as u32));
             check.has_changed.set(false);
             match self.raise_watermark(drive).await {
@@ -220,6 +241,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             Freshness::Unchecked => Some(Duration::ZERO),
             _ if others.is_empty() => None,
             _ if !self.keeps_watermark(&drive) || check.compared.get() != others => Some(RETRY),
+            _ if !check.shares_history.get() => Some(RETRY),
             _ => check.has_changed.get().then_some(until_raise),
         }
     }
@@ -246,9 +268,13 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             let silent = (others & store.occupied(self.set)) - check.compared.get();
             let may_answer = silent.iter().any(|at| store.mailbox().away(self.set, at).is_some());
             if !may_answer || time_left() <= RETRY_AT_OPENING {
-                return check.freshness.set(Freshness::Current);
+                break;
             }
             self.runtime.sleep(RETRY_AT_OPENING).await;
+        }
+        self.check_divergence(drive, store, WAIT_FOR_ALL).await;
+        if self.has(drive) && check.is_unchecked() {
+            check.freshness.set(Freshness::Current);
         }
     }
 
@@ -279,6 +305,47 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                          towards no quorum until it is healed"
                     );
                 }
+            }
+        }
+    }
+
+    async fn check_divergence<M: Mailbox>(
+        &self,
+        drive: &Rc<Drive<R, B::Storage>>,
+        store: &Store<M, R>,
+        within: Duration,
+    ) {
+        let (check, reachable) = (&self.rollback, self.rollback.compared.get());
+        if check.shares_history.get() || reachable.is_empty() || check.is_out_of_date() {
+            return;
+        }
+        match store.divergence(self.set, self.position, reachable, within).await {
+            _ if !self.has(drive) => {}
+            Divergence::Unknown => {}
+            Divergence::None => {
+                check.shares_history.set(true);
+                check.freshness.set(Freshness::Current);
+            }
+            Divergence::Suspected => {
+                if check.freshness.replace(Freshness::PossiblyDiverged)
+                    != Freshness::PossiblyDiverged
+                {
+                    tracing::warn!(
+                        drive = self.bay.name(),
+                        set = self.set.0,
+                        "drive stays down: other drives of its set are older than it, and too few are online to \
+                         tell whether the set was restored without it. Bring the other drives online"
+                    );
+                }
+            }
+            Divergence::Proven => {
+                check.freshness.set(Freshness::Diverged);
+                tracing::error!(
+                    drive = self.bay.name(),
+                    set = self.set.0,
+                    "drive stays down: most drives of its set were restored from a snapshot, and it was not. Stop \
+                     its node, and restore the drive from the same snapshot or put an empty drive in its place"
+                );
             }
         }
     }

@@ -5,7 +5,8 @@
 //! slot, so it needs no ballot.
 //!
 //! Invariant: no drive has a higher watermark of a position than the drive at that position once had. So a voting drive
-//! whose own watermark is lower than another drive's copy has lost writes. `node/host/rollback.rs` acts on that.
+//! whose own watermark is lower than another drive's copy has lost writes. And a drive that lacks a watermark which its
+//! own drive knows to be settled has lost writes too. `node/host/rollback.rs` acts on both.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -97,6 +98,28 @@ pub enum Comparison {
     },
 }
 
+/// Whether a write quorum of a set was restored without one drive, and may have taken other writes since.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Divergence {
+    None,
+    /// Too few drives have answered.
+    Unknown,
+    /// Some were restored, and those that have not answered may complete the quorum.
+    Suspected,
+    Proven,
+}
+
+impl Divergence {
+    fn of(older: usize, silent: usize, write_quorum: usize) -> Self {
+        match older {
+            _ if older + silent < write_quorum => Self::None,
+            0 => Self::Unknown,
+            _ if older < write_quorum => Self::Suspected,
+            _ => Self::Proven,
+        }
+    }
+}
+
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Compares the watermark of the drive at `position` with the copies on `others`.
     pub(crate) async fn compare_watermark(
@@ -125,6 +148,31 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             Some(_) => Comparison::NotBehind(copies.into_keys().collect()),
             None => Comparison::NotBehind(DriveSet::EMPTY),
         }
+    }
+
+    /// Looks for drives among `reachable` that lack a watermark of `position` which all drives once had. Their own
+    /// watermarks may have caught up since they were restored, but only the drive at `position` raises this one.
+    pub(crate) async fn divergence(
+        &self,
+        set: SetIndex,
+        position: DriveIndex,
+        reachable: DriveSet,
+        within: Duration,
+    ) -> Divergence {
+        let request = || Request::Digest { key: Watermark::key(position), payload: false };
+        let own = self.poll(set, DriveSet::one(position), within, request).await.pop();
+        let Some((_, Reply::Digest(own))) = own else { return Divergence::Unknown };
+        if !own.slots.iter().any(|slot| slot.settled) {
+            return Divergence::None;
+        }
+        let (mut older, mut silent) = (0, self.drive_count(set) - 1);
+        for (_, reply) in self.poll(set, reachable, within, request).await {
+            if let Reply::Digest(copy) = reply {
+                older += usize::from(Watermark::value_in(&copy) < Watermark::value_in(&own));
+                silent -= 1;
+            }
+        }
+        Divergence::of(older, silent, self.quorums(set).accept)
     }
 
     /// Copies a watermark that is durable on its own drive to the others. Healing brings it to those that miss it.
