@@ -92,7 +92,8 @@ impl Storage for SimStorage {
         let runtime = self.runtime.clone();
         self.operation(delay, move |state, presence| {
             let outcome = presence.and_then(|()| state.end_read(at, &mut buffer));
-            runtime.note(at.0 ^ crc64(&buffer));
+            // The bytes follow from the writes, which are hashed, and from the seed.
+            runtime.note(at.0 ^ u64::from(outcome.is_ok()));
             (buffer, outcome)
         })
     }
