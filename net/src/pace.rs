@@ -155,6 +155,12 @@ impl Pace {
         usual.is_known().then(|| usual.duration().max(self.holdup))
     }
 
+    /// The same figure for the slowest drive.
+    pub fn slowest(&self, work: Work) -> Option<Duration> {
+        let known = self.drives.iter().map(|drive| drive.takes[work as usize]);
+        known.filter(|takes| takes.is_known()).map(|takes| takes.duration()).max()
+    }
+
     /// Lets the drive rest if it is slow, by all that is known of it.
     fn judge(&mut self, drive: DriveIndex, work: Work, now: Moment) {
         // All of them may have become slow at once.

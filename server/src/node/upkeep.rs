@@ -24,6 +24,8 @@ const RELEASE_INTERVAL: Duration = Duration::from_millis(100);
 const OBJECT_REST: Duration = Duration::from_millis(100);
 /// Uploads are swept so soon after a start, however long the interval: servers are restarted.
 const FIRST_UPLOAD_SWEEP: Duration = Duration::from_secs(300);
+/// An odd multiplier that spreads the bits of a hash: 2^64 divided by the golden ratio.
+const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The seats of one set: the node of each position, and which of them are on this one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -60,12 +62,13 @@ impl Seats {
         self.nodes.iter().all(|node| *node == self.here)
     }
 
-    /// Whether the first of `drives`, from the key's own place around the set, is on this node.
+    /// Whether the first of `drives`, in the key's own order, is on this node. By rendezvous hashing, the keys of a
+    /// missing drive are spread over all others.
     pub(super) fn has_first(&self, key: &Key, drives: DriveSet) -> bool {
-        let count = self.nodes.len();
-        let start = (crc64(key.as_bytes()) % count as u64) as usize;
-        let mut around = (0..count).map(|step| DriveIndex(((start + step) % count) as u8));
-        let first = around.find(|drive| drives.contains(*drive));
+        let hash = crc64(key.as_bytes());
+        let weight =
+            |drive: &DriveIndex| hash.rotate_left(4 * u32::from(drive.0)).wrapping_mul(MIX);
+        let first = drives.iter().min_by_key(weight);
         first.is_some_and(|drive| self.nodes[usize::from(drive.0)] == self.here)
     }
 }
@@ -214,16 +217,15 @@ mod tests {
     }
 
     #[test]
-    fn keys_begin_on_all_nodes() {
-        let keys = (0..300u64)
-            .map(|number| Key::new(Keyspace::Objects, Incarnation(1), &number.to_le_bytes()));
-        let mut begun = [0; 3];
-        for key in keys {
-            for (here, begun) in begun.iter_mut().enumerate() {
-                *begun += usize::from(seats(here as u16).has_first(&key, DriveSet::all(6)));
-            }
+    fn keys_are_spread_evenly_over_the_nodes_that_list_them() {
+        let without_the_last_node = [0, 1, 3, 4].map(DriveIndex).into_iter().collect();
+        for (drives, share) in [(DriveSet::all(6), 1000), (without_the_last_node, 1500)] {
+            let keys = (0..3000).map(|number| format!("object {number}"));
+            let keys =
+                keys.map(|name| Key::new(Keyspace::Objects, Incarnation(1), name.as_bytes()));
+            let own = keys.filter(|key| seats(0).has_first(key, drives)).count();
+            assert!(own.abs_diff(share) < 150, "{own} keys of {drives:?}");
         }
-        assert!(begun.iter().all(|begun| *begun > 50), "{begun:?}");
     }
 
     #[test]

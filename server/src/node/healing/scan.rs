@@ -12,16 +12,15 @@ use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{self, StreamExt};
 
 use crate::node::upkeep::Seats;
+use crate::object::repair::settle::LARGE_BYTES;
 use crate::object::{StorageClass, Store};
 
 /// Keys that one page asks of a drive.
 const PAGE_KEYS: u32 = 2_000;
 /// A drive that takes longer to answer counts as offline.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(30);
-/// Records that are read at the same time.
-const READS_IN_FLIGHT: usize = 64;
-/// Healing an object above this size takes up to a MiB of memory for each shard.
-const LARGE_BYTES: u64 = 256 << 10;
+/// Records that are read at the same time, for each key that may be healed at the same time.
+const READS_PER_JOB: usize = 8;
 
 /// The drives of a set, as a page found them.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -141,7 +140,8 @@ impl<M: Mailbox, R: Runtime> Scanner<M, R> {
                 is_large: record.is_none_or(|record| record.size() > LARGE_BYTES),
             }
         });
-        stream::iter(assessed).buffered(READS_IN_FLIGHT).collect().await
+        let in_flight = READS_PER_JOB * self.store.healing_concurrency(self.set);
+        stream::iter(assessed).buffered(in_flight).collect().await
     }
 
     async fn record(&self, key: &Key, entry: &Entry) -> Option<Record> {

@@ -131,8 +131,9 @@ impl Triage {
         if seen.slot != entry.slot {
             (seen.slot, seen.at_slot_since) = (entry.slot, now);
         }
-        let wait = if is_own { WRITER_GRACE } else { TAKEOVER_AFTER };
-        now.since(seen.at_slot_since) >= wait || now.since(seen.listed_since) >= HOT_KEY_AFTER
+        // A long cycle takes nothing over: the other nodes are working through their share of the same backlog.
+        let (wait, at) = if is_own { (WRITER_GRACE, now) } else { (TAKEOVER_AFTER, self.began) };
+        at.since(seen.at_slot_since) >= wait || at.since(seen.listed_since) >= HOT_KEY_AFTER
     }
 
     /// The key is settled.
@@ -244,6 +245,18 @@ mod tests {
         let mut firsts = [0, 1, 2].map(first_due);
         firsts.sort_unstable();
         assert_eq!(firsts, [2, 7, 7]);
+    }
+
+    #[test]
+    fn no_key_is_taken_over_in_the_middle_of_a_backlog() {
+        let is_due_late_in_the_cycle = |here: &u16| {
+            let seats = Seats::new([0, 1, 2, 3].map(NodeIndex).to_vec(), NodeIndex(*here));
+            let mut triage = triage(seats, 4);
+            triage.begin_cycle(at(1));
+            triage.is_due(&key("a"), &entry(1), at(2));
+            triage.is_due(&key("a"), &entry(1), at(30))
+        };
+        assert_eq!((0..3).filter(is_due_late_in_the_cycle).count(), 1);
     }
 
     #[test]

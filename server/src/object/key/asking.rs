@@ -250,9 +250,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         })
     }
 
-    /// How long drives usually take to answer a read of a key; `None` before enough have been timed.
+    /// How long the slowest drive takes to answer a read of a key; `None` before enough have been timed.
     pub(in crate::object) fn response_time(&self, set: SetIndex) -> Option<Duration> {
-        self.asking().with(set, |pace, _| pace.usual(Work::Look))
+        self.asking().with(set, |pace, _| pace.slowest(Work::Look))
     }
 
     /// Takes note that the drives which are still open were waited for in vain.

@@ -19,12 +19,13 @@ use basalt_net::proposer::copy_for;
 use futures_util::stream::{self, StreamExt};
 
 use super::differences::{Differences, Told, rest_of};
-use super::settle::{LARGE_IN_FLIGHT_MAX, Settled};
+use super::settle::{LARGE_BYTES, LARGE_IN_FLIGHT_MAX, Settled};
 use crate::object::error::Result;
 use crate::object::key::asking::STEP_DEADLINE;
+use crate::object::payload::admission::Admission;
 use crate::object::store::Store;
 
-/// Records that are handed on at the same time: they are small, and share the flushes of the new drive.
+/// Records that are handed on at the same time, at least: they are small, and share the flushes of the new drive.
 const RECORDS_IN_FLIGHT: usize = 64;
 /// So many keys that the newcomer lacks are tried again at the end of a compare, for this long and at this interval.
 const LACKING_MAX: usize = 1_000;
@@ -95,24 +96,25 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     ) -> Vec<Key> {
         let handing =
             keys.into_iter().map(|(key, told)| self.hand_on_record(set, newcomer, key, told));
-        let handed = stream::iter(handing).buffer_unordered(RECORDS_IN_FLIGHT);
+        let concurrency = self.healing_concurrency(set);
+        let handed = stream::iter(handing).buffer_unordered(concurrency.max(RECORDS_IN_FLIGHT));
+        let large = &Admission::new(LARGE_IN_FLIGHT_MAX as u64);
         let completed = handed.map(|handed| async move {
             match handed {
                 Handed::Entirely => None,
                 Handed::Not(key) => Some(key),
                 Handed::NeedsShards(key, head) => {
+                    let _turn = match head.record.size() > LARGE_BYTES {
+                        true => Some(large.admit_at_last(1).await),
+                        false => None,
+                    };
                     let is_there = self.hand_on_payload(set, newcomer, &key, &head).await;
                     (!is_there).then_some(key)
                 }
             }
         });
-        let completed = completed.buffer_unordered(self.refill_concurrency(set));
+        let completed = completed.buffer_unordered(concurrency);
         completed.filter_map(std::future::ready).collect().await
-    }
-
-    /// The sizes of the objects are not known in advance: all count as large.
-    fn refill_concurrency(&self, set: SetIndex) -> usize {
-        self.healing_concurrency(set).min(LARGE_IN_FLIGHT_MAX)
     }
 
     /// Gives the newcomer a record, and the copy that travels with it, if that is all there is of it.
@@ -233,7 +235,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             });
             (!is_there).then_some(key)
         });
-        let brought = stream::iter(bringing).buffer_unordered(self.refill_concurrency(set));
+        // The sizes of these objects are not known: all count as large.
+        let concurrency = self.healing_concurrency(set).min(LARGE_IN_FLIGHT_MAX);
+        let brought = stream::iter(bringing).buffer_unordered(concurrency);
         brought.filter_map(std::future::ready).collect().await
     }
 

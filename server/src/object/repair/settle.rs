@@ -43,13 +43,16 @@ pub enum Settled {
 pub(in crate::object) const IN_FLIGHT: usize = 8;
 
 /// The most keys that a node heals at the same time in one set, and the most large objects among them.
-const HEALING_CONCURRENCY_MAX: usize = 128;
+const HEALING_CONCURRENCY_MAX: usize = 256;
 pub(crate) const LARGE_IN_FLIGHT_MAX: usize = 2 * IN_FLIGHT;
+/// Healing an object above this size takes up to a MiB of memory for each shard.
+pub(crate) const LARGE_BYTES: u64 = 256 << 10;
 /// The response time of drives up to which healing works on [`IN_FLIGHT`] keys at a time.
 const UNLOADED_RESPONSE: Duration = Duration::from_millis(2);
 
 /// Cores and drives serve requests in order of arrival, so a task's share is its share of the requests in flight.
 /// As clients lengthen the queues, healing sends more requests at once, in proportion, and so keeps its rate.
+/// Healing a key waits for every drive, so the longest queue counts.
 fn concurrency_at(response: Duration) -> usize {
     let scaled = IN_FLIGHT as u128 * response.as_micros() / UNLOADED_RESPONSE.as_micros();
     (scaled as usize).clamp(IN_FLIGHT, HEALING_CONCURRENCY_MAX)
