@@ -124,7 +124,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
 
     pub(super) async fn write_small(&mut self, shards: Vec<Bytes>) -> Result<Durable> {
         let sent = self.send(self.alive(), Step::Small(shards));
-        self.gather_durable(sent).await
+        self.gather_durable(sent, DriveSet::EMPTY).await
     }
 
     pub(in crate::object) async fn open(&mut self) -> Result<()> {
@@ -230,7 +230,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
                 seal_late(self.store.clone(), self.set, self.layout.payload, behind, late);
             self.store.runtime().spawn(sealing);
         }
-        self.gather_durable(sent).await.map(|durable| (durable, room))
+        self.gather_durable(sent, late).await.map(|durable| (durable, room))
     }
 
     /// Takes what has come meanwhile of the drives that were behind, and waits for more where the others are too
@@ -307,9 +307,15 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
     }
 
     /// As [`Self::gather`] for the step that makes shards durable. The late ones stay alive: their shard
-    /// may yet arrive.
-    async fn gather_durable(&mut self, mut sent: Sent) -> Result<Durable> {
-        let durable = self.gather(&mut sent).await;
+    /// may yet arrive. The drives that were `behind` are sealed in the background, and are counted only where one of the
+    /// others fails or falls silent.
+    async fn gather_durable(&mut self, mut sent: Sent, behind: DriveSet) -> Result<Durable> {
+        let within = if behind.is_empty() { STEP_DEADLINE } else { LATE_SHARDS };
+        let mut durable = self.gather_more(&mut sent, DriveSet::EMPTY, within).await;
+        if !behind.is_empty() && !self.suffices(durable) {
+            sent.asked.add(self.store.ask(self.set, self.requests(behind, &sent.step)));
+            durable = self.gather_more(&mut sent, durable, STEP_DEADLINE).await;
+        }
         self.require(durable)?;
         Ok(match self.suffices(durable) {
             true => Durable::Enough,
@@ -320,9 +326,18 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
     /// Waits for the drives that were asked, as long as shards depend on them. Answers who has done it and is alive, one
     /// bit each; who failed is left behind, and who is late stays open.
     async fn gather(&mut self, sent: &mut Sent) -> DriveSet {
+        self.gather_more(sent, DriveSet::EMPTY, STEP_DEADLINE).await
+    }
+
+    /// As [`Self::gather`], beside the drives that have `done` it.
+    async fn gather_more(
+        &mut self,
+        sent: &mut Sent,
+        mut done: DriveSet,
+        within: Duration,
+    ) -> DriveSet {
         let clock = self.store.runtime().clone();
-        let mut deadline = clock.now().plus(STEP_DEADLINE);
-        let mut done = DriveSet::EMPTY;
+        let mut deadline = clock.now().plus(within);
         loop {
             deadline = deadline.min(clock.now().plus(self.patience(done, &sent.asked)));
             let Some(drive) = self.next(sent, done, deadline).await else { break };
