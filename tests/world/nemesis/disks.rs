@@ -74,6 +74,10 @@ impl Nemesis {
     pub(super) fn lose_journal_write(&self, place: &Rc<Place>) {
         let Some(disk) = place.disk().filter(|_| !place.forgets.get()) else { return };
         place.forgets.set(true);
+        let journal = |disk: &SimDisk| -> Vec<_> {
+            (JOURNAL_START..SEGMENTS_START).map(|block| disk.peek(block)).collect()
+        };
+        let before = journal(&disk);
         disk.lose_next_write_in(JOURNAL_START..SEGMENTS_START);
         let (runtime, place) = (self.runtime.clone(), place.clone());
         self.runtime.spawn(async move {
@@ -84,6 +88,10 @@ impl Nemesis {
             while sound < 3 {
                 runtime.sleep(Duration::from_secs(1)).await;
                 sound = if disk.is_stalled() { 0 } else { sound + 1 };
+            }
+            // A drive that has lost its power, or was unplugged, has written nothing in that time.
+            while place.forgets.get() && journal(&disk) == before {
+                runtime.sleep(Duration::from_secs(1)).await;
             }
             place.forgets.set(false);
         });
