@@ -1,6 +1,7 @@
 //! Logs for operators, on standard error: what happened, to which drive or set, what to do. The last lines are kept
 //! for those who ask for them from elsewhere ([`recent`]).
 
+mod escaping;
 mod recent;
 
 use std::io::{self, IsTerminal};
@@ -29,7 +30,7 @@ pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), Refusal> {
         lines.json().flatten_event(true).boxed()
     } else {
         let colour = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-        lines.with_ansi(colour).with_target(false).boxed()
+        lines.with_ansi(colour).with_target(false).fmt_fields(escaping::EscapedFields).boxed()
     };
     registry().with(filter).with(lines).with(recent::Keeper).init();
     result

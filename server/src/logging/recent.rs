@@ -15,6 +15,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::Context;
 
+use super::escaping::escaped;
 use crate::ring::Ring;
 
 const BYTES_MAX: usize = 2 << 20;
@@ -46,6 +47,12 @@ impl<S: Subscriber> Layer<S> for Keeper {
             fields: Map::new(),
         };
         event.record(&mut line);
+        line.message = escaped(&line.message);
+        for value in line.fields.values_mut() {
+            if let Value::String(text) = value {
+                *text = escaped(text);
+            }
+        }
         // A clock that cannot be written leaves a line without a time.
         let _ = SystemTime.format_time(&mut Writer::new(&mut line.time));
         keep(&LINES, line);
