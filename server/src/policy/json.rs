@@ -1,6 +1,7 @@
 //! JSON as policies are written in it: read strictly. A name that occurs twice in an object is an
 //! error, because two readers of such a document may believe two different things.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
@@ -175,9 +176,9 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Json, A::Error> {
-        let mut object: Vec<(String, Json)> = Vec::new();
+        let (mut object, mut names) = (Vec::new(), BTreeSet::new());
         while let Some((name, value)) = members.next_entry::<String, Json>()? {
-            if object.iter().any(|(there, _)| *there == name) {
+            if !names.insert(name.clone()) {
                 return Err(A::Error::custom(format!("{name:?} occurs twice in one object")));
             }
             object.push((name, value));
