@@ -19,7 +19,7 @@ use super::chunked::Decoder;
 use super::error::{Code, Failure};
 use super::request::Request;
 use super::watch::Watch;
-use super::xml::DOCUMENT_BYTES_MAX;
+use super::xml::{DOCUMENT_BYTES_MAX, too_long};
 use crate::object::error::SourceError;
 use crate::object::{Algorithm, Checksum, Hasher, Source, Sums};
 
@@ -258,12 +258,7 @@ impl<'a, B: Body<Data = Bytes> + Unpin, R: Runtime> RequestBody<'a, B, R> {
 
     /// The whole body of a request that carries a document, verified.
     pub(super) async fn document(self) -> Result<Bytes, Failure> {
-        let long = || {
-            let text = "The document of the request is too long.";
-            let failure = Failure::new(Code::MaxMessageLengthExceeded, text);
-            failure.with("MaxMessageLengthBytes", DOCUMENT_BYTES_MAX.to_string())
-        };
-        self.document_within(DOCUMENT_BYTES_MAX, long).await
+        self.document_within(DOCUMENT_BYTES_MAX, || too_long(DOCUMENT_BYTES_MAX)).await
     }
 
     /// As [`Self::document`], of up to `bytes_max` bytes; what is longer is not read, and refused as `long` says.

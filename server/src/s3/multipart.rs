@@ -23,6 +23,8 @@ use crate::object::{Algorithm, Checksum, Claims, NewUpload, PartName, Written};
 
 /// Parts are numbered from 1.
 const PARTS_MAX: u32 = 10_000;
+/// Enough for that many parts with SHA-512 checksums, sizes and dates.
+const COMPLETION_BYTES_MAX: usize = 4 << 20;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(super) async fn create_upload(
@@ -97,7 +99,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let claims =
             Claims { original_ms: self.original_ms(request)?, ..claims(&request.headers)? };
         let expected = Expected::new(authorized, &request.headers, Checksums::Object)?;
-        let document = RequestBody::new(body, watch, expected).document().await?;
+        let body = RequestBody::new(body, watch, expected);
+        let too_long = || xml::too_long(COMPLETION_BYTES_MAX);
+        let document = body.document_within(COMPLETION_BYTES_MAX, too_long).await?;
         let parts = parse_completion(&document)?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
         let written =
@@ -182,7 +186,8 @@ fn stated_for_whole(headers: &HeaderMap) -> Result<Vec<Checksum>, Failure> {
 }
 
 fn parse_completion(document: &[u8]) -> Result<Vec<PartName>, Failure> {
-    let root = xml::parse(document, "CompleteMultipartUpload")?;
+    // SDKs have given the root various names.
+    let root = xml::parse_any(document)?;
     root.allow(&["Part"])?;
     if root.children.is_empty() || root.children.len() > PARTS_MAX as usize {
         return Err(malformed("it must hold 1 to 10000 parts"));
@@ -218,7 +223,8 @@ fn parse_part(part: &Element) -> Result<PartName, Failure> {
     let mut checksums = Vec::new();
     for child in &part.children {
         let name = child.name.as_str();
-        if name == "PartNumber" || name == "ETag" {
+        // Clients pass on what ListParts said, such as Size. A checksum is verified or refused.
+        if !name.starts_with("Checksum") {
             continue;
         }
         let algorithm = Algorithm::ALL
@@ -253,6 +259,7 @@ fn completion(request: &Request, location: &str, written: &Written) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::s3::testing::world::{refused, world};
 
     #[test]
     fn a_completion_names_its_parts() {
@@ -279,7 +286,7 @@ mod tests {
             (part("<ETag>e</ETag><PartNumber>-1</PartNumber>"), Code::InvalidArgument),
             (part("<ETag>e</ETag><PartNumber>0</PartNumber>"), Code::InvalidArgument),
             (part("<ETag>e</ETag><PartNumber>10001</PartNumber>"), Code::InvalidArgument),
-            (part(&format!("{number}<ETag>e</ETag><Other/>")), Code::MalformedXml),
+            (part(&format!("{number}<ETag>e</ETag><ChecksumOther/>")), Code::MalformedXml),
             (
                 part(&format!(
                     "<PartNumber>2</PartNumber><ETag>e</ETag></Part><Part>{number}<ETag>e</ETag>"
@@ -308,17 +315,28 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_completion_is_read() {
+    fn the_largest_completion_is_read_as_any_sdk_writes_it() {
         let part = |number: u32| {
             format!(
-                "<Part><PartNumber>{number}</PartNumber><ETag>\"{}\"</ETag>\
-                 <ChecksumCRC32>DUoRhQ==</ChecksumCRC32></Part>",
-                "a".repeat(32)
+                "<Part><PartNumber>{number}</PartNumber><ETag>&quot;{}&quot;</ETag><Size>5368709120</Size>\
+                 <LastModified>2026-01-02T03:04:05.000Z</LastModified><ChecksumSHA512>{}==</ChecksumSHA512></Part>",
+                "a".repeat(32),
+                "A".repeat(86)
             )
         };
         let parts: String = (1..=PARTS_MAX).map(part).collect();
-        let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
+        let world = world();
+        let begun = world.ask("POST", "/bucket/key?uploads", &[], b"");
+        let target = format!("/bucket/key?uploadId={}", begun.element("UploadId"));
+        let document = format!("<CompletedMultipartUpload>{parts}</CompletedMultipartUpload>");
         assert_eq!(parse_completion(document.as_bytes()).expect("parses").len(), 10_000);
+        for (bytes, code) in [
+            (COMPLETION_BYTES_MAX, "InvalidPart"),
+            (COMPLETION_BYTES_MAX + 1, "MaxMessageLengthExceeded"),
+        ] {
+            let padded = document.clone() + &" ".repeat(bytes - document.len());
+            refused(&world.ask("POST", &target, &[], padded.as_bytes()), 400, code);
+        }
     }
 
     #[test]

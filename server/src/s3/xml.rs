@@ -171,16 +171,26 @@ impl Element {
 /// The root of `document`, which must be named `root`.
 pub(super) fn parse(document: &[u8], root: &str) -> Result<Element, Failure> {
     if document.len() > DOCUMENT_BYTES_MAX {
-        let failure = Failure::of(Code::MaxMessageLengthExceeded);
-        return Err(failure.with("MaxMessageLengthBytes", DOCUMENT_BYTES_MAX.to_string()));
+        return Err(too_long(DOCUMENT_BYTES_MAX));
     }
+    let element = parse_any(document)?;
+    if element.name == root { Ok(element) } else { Err(malformed(&element.name)) }
+}
+
+/// The root of `document`, whatever its name. The caller has limited its length.
+pub(super) fn parse_any(document: &[u8]) -> Result<Element, Failure> {
     let text = std::str::from_utf8(document).map_err(|_| malformed("it is not UTF-8"))?;
     // The reader lets it pass, though XML has no such character; neither has any name of a key.
     if text.contains('\0') {
         return Err(malformed("it holds a NUL"));
     }
-    let element = Tree::default().read(text)?;
-    if element.name == root { Ok(element) } else { Err(malformed(&element.name)) }
+    Tree::default().read(text)
+}
+
+pub(super) fn too_long(bytes_max: usize) -> Failure {
+    let text = format!("The document of the request is longer than {bytes_max} bytes.");
+    let failure = Failure::new(Code::MaxMessageLengthExceeded, text);
+    failure.with("MaxMessageLengthBytes", bytes_max.to_string())
 }
 
 pub(super) fn malformed(what: &str) -> Failure {
