@@ -132,7 +132,10 @@ fn versions_are_listed_and_force_deleted_while_they_move() {
     assert_linear((15, 1), begin_move, async |story: &Story, versions, name: String| {
         assert_eq!(listed(story, &name).await.len() as u32, versions);
         let (store, key) = (story.store(), Bytes::from(name.clone()));
-        store.delete_folder(BUCKET, &key, &|_, _| ()).await.expect("all are removed");
+        store
+            .delete_folder(BUCKET, &key, &async |_| true, &|_, _| ())
+            .await
+            .expect("all are removed");
         assert_eq!(listed(story, &name).await.len(), 0);
     });
 }
@@ -161,7 +164,10 @@ fn replicas_arrive() {
 fn replicas_are_force_deleted() {
     assert_linear((100, 0), replicate, async |story: &Story, _, ()| {
         let (store, key) = (story.store(), Bytes::from_static(b"key"));
-        store.delete_folder(BUCKET, &key, &|_, _| ()).await.expect("all are removed");
+        store
+            .delete_folder(BUCKET, &key, &async |_| true, &|_, _| ())
+            .await
+            .expect("all are removed");
         assert_eq!(listed(story, "key").await.len(), 0);
     });
 }

@@ -462,6 +462,9 @@ pub struct UploadInfo {
     pub key: Bytes,
     pub checksum: Option<UploadChecksum>,
     pub class: StorageClass,
+    pub tags: Tags,
+    pub protection: Protection,
+    pub envelope: Option<Envelope>,
 }
 
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! Removing all that a bucket has, or a folder of it: every version of every object, delete markers included.
 //!
 //! Each is removed as a request of its own would do it. Whoever is stopped halfway has removed what came first, and
-//! may begin again.
+//! may begin again. A version that the caller's `may_remove` refuses stays.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -19,9 +19,14 @@ const ATTEMPTS: u32 = 3;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Removes a bucket with all that it has.
-    pub async fn delete_bucket_whole(&self, name: &str, removed: Removed<'_>) -> Result<()> {
+    pub async fn delete_bucket_whole(
+        &self,
+        name: &str,
+        may_remove: &impl AsyncFn(&Deletion) -> bool,
+        removed: Removed<'_>,
+    ) -> Result<()> {
         for _ in 0..ATTEMPTS {
-            self.clear(name, Bytes::new(), |_| true, removed).await?;
+            self.clear(name, Bytes::new(), |_| true, may_remove, removed).await?;
             match self.delete_bucket(name).await {
                 Err(Error::BucketNotEmpty) => {}
                 deleted => return deleted,
@@ -35,11 +40,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         bucket: &str,
         name: &Bytes,
+        may_remove: &impl AsyncFn(&Deletion) -> bool,
         removed: Removed<'_>,
     ) -> Result<()> {
         let name = name.strip_suffix(b"/").unwrap_or(name);
-        self.clear(bucket, Bytes::copy_from_slice(name), |key| key == name, removed).await?;
-        self.clear(bucket, Bytes::from([name, b"/"].concat()), |_| true, removed).await
+        self.clear(bucket, Bytes::copy_from_slice(name), |key| key == name, may_remove, removed)
+            .await?;
+        self.clear(bucket, Bytes::from([name, b"/"].concat()), |_| true, may_remove, removed).await
     }
 
     /// Removes what is listed under `prefix`, as long as it `is_meant`.
@@ -48,6 +55,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         bucket: &str,
         prefix: Bytes,
         is_meant: impl Fn(&[u8]) -> bool,
+        may_remove: &impl AsyncFn(&Deletion) -> bool,
         removed: Removed<'_>,
     ) -> Result<()> {
         let mut after = None;
@@ -66,14 +74,20 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             };
             let deletions: Vec<Deletion> =
                 listing.entries.into_iter().map_while(deletion).collect();
-            for deleted in self.delete_many(&bucket, &deletions, removed).await? {
+            let (is_past_end, mut allowed) = (deletions.len() < found, Vec::new());
+            for deletion in deletions {
+                if may_remove(&deletion).await {
+                    allowed.push(deletion);
+                }
+            }
+            for deleted in self.delete_many(&bucket, &allowed, removed).await? {
                 match deleted {
                     Ok(_) | Err(Error::NoSuchKey) => {}
                     Err(error) => return Err(error),
                 }
             }
             after = match listing.next {
-                Some(next) if deletions.len() == found => Some(next),
+                Some(next) if !is_past_end => Some(next),
                 _ => return Ok(()),
             };
         }

@@ -19,7 +19,7 @@ use super::watch::Watch;
 use super::xml::{self, Writer};
 use super::{Server, date, lock};
 use crate::events::{Kind, Version};
-use crate::object::{Bucket, Error, Exempt, Tags, Versioning};
+use crate::object::{Bucket, Deletion, Error, Exempt, Tags, Versioning};
 use crate::policy::Action;
 
 /// ListBuckets tells at most so many at once.
@@ -214,7 +214,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(super) async fn delete_bucket(
         &self,
         request: &Request,
-        _authorized: Authorized,
+        authorized: Authorized,
     ) -> Result<Answer<M, R>, Failure> {
         let name = request.bucket();
         let removed = |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
@@ -222,7 +222,15 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let deleted = match is_forced(&request.headers)? {
             true => {
                 self.refuse_force(name, Code::MethodNotAllowed).await?;
-                self.store().delete_bucket_whole(name, &removed).await
+                let asker = authorized.asker();
+                let forced = self.begin_forced(&asker, name).await?;
+                let may_remove = async |it: &Deletion| self.may_remove(&forced, it).await;
+                let deleting = self.store().delete_bucket_whole(name, &may_remove, &removed);
+                let deleted = Box::pin(deleting).await;
+                if deleted == Err(Error::BucketNotEmpty) {
+                    forced.outcome()?;
+                }
+                deleted
             }
             false => self.store().delete_bucket(name).await,
         };

@@ -55,9 +55,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let is_same = origin.bucket == request.bucket() && origin.key == *request.key();
         let (info, body) = self.open(&authorized, origin, headers, None).await?;
         if !replaces_tags && !info.tags.is_empty() {
-            for need in of_copied_tags(request) {
-                self.check(&authorized.asker(), &need).await?;
-            }
+            let (asker, target) = (authorized.asker(), (request.bucket(), &request.key()[..]));
+            self.check(&asker, &of_copied_tags(request)).await?;
+            self.check_write(&asker, target, headers, &info.tags).await?;
         }
         // A former version of itself becomes the current one.
         let is_same = is_same && origin.version.is_none();

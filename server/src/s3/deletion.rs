@@ -12,7 +12,7 @@ use http_body::Body;
 use super::Server;
 use super::answer::{self, Answer};
 use super::attributes::unquoted;
-use super::auth::{Admitted, Asker, DELETE, GET, Need};
+use super::auth::{Admitted, Asker, DECISIONS_AT_ONCE, DELETE, GET, Need};
 use super::body::{Checksums, Expected, RequestBody};
 use super::error::{Code, Failure};
 use super::incoming::Incoming;
@@ -23,8 +23,6 @@ use super::xml::{self, Element, Writer, malformed};
 use crate::object::{Condition, Deleted, Deletion, Error};
 
 const KEYS_MAX: usize = 1000;
-/// Keys that are decided about before others get their turn.
-const DECISIONS_AT_ONCE: usize = 32;
 
 pub(super) const FORCE: &str = "x-minio-force-delete";
 
@@ -72,7 +70,6 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let mut deletions = Deletions::parse(&document)?;
         for (index, entry) in deletions.entries.iter_mut().enumerate() {
             if index % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !asker.is_root() {
-                // A long policy takes its time for each key; others get their turn.
                 self.inner.runtime.sleep(Duration::ZERO).await;
             }
             entry.allow(self.check_entry(&asker, request.bucket(), entry).await);

@@ -38,9 +38,9 @@ const CUSTOMER_OF_SOURCE: [&str; 3] = [
 ];
 
 pub(super) const AES: &str = "AES256";
-const KMS: &str = "aws:kms";
+pub(super) const KMS: &str = "aws:kms";
 /// May stand before the name of a master key, and does in answers.
-const KEY_ARN: &str = "arn:aws:kms:";
+pub(super) const KEY_ARN: &str = "arn:aws:kms:";
 /// In base64; it rests in the object's envelope.
 const CONTEXT_BYTES_MAX: usize = 512;
 const ROOT: &str = "ServerSideEncryptionConfiguration";

@@ -105,7 +105,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             self.refuse_force(request.bucket(), Code::InvalidArgument).await?;
             let removed =
                 |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
-            self.store().delete_folder(request.bucket(), request.key(), &removed).await?;
+            let (asker, bucket) = (authorized.asker(), request.bucket());
+            let forced = self.begin_forced(&asker, bucket).await?;
+            let may_remove = async |deletion: &Deletion| self.may_remove(&forced, deletion).await;
+            Box::pin(self.store().delete_folder(bucket, request.key(), &may_remove, &removed))
+                .await?;
+            forced.outcome()?;
             return Ok(answer::empty(StatusCode::NO_CONTENT));
         }
         let condition = attributes::delete_condition(&request.headers)?;

@@ -242,7 +242,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.throttle(body.flight)?;
         let needs = Needs::of(&request)?;
         let mut occasion = Occasion::new(id, authenticated.identity(), arrival.peer);
-        let admitted = self.admit(authenticated, &request, arrival).await?;
+        let mut admitted = self.admit(authenticated, &request, arrival).await?;
+        if matches!(
+            request.operation,
+            Operation::PutPart | Operation::CopyPart | Operation::CompleteUpload
+        ) {
+            Box::pin(self.judge_by_upload(&mut admitted.asker, &request, arrival.now_ms)).await?;
+        }
         if self.needs_rules(&request) {
             self.learn_rules(&mut occasion, request.bucket()).await?;
         }

@@ -25,7 +25,7 @@ use http::{HeaderMap, StatusCode};
 use http_body::Body;
 
 use super::answer::{self, Answer};
-use super::auth::{Admitted, Asker, putting};
+use super::auth::{Admitted, Asker};
 use super::body::{Checksums, Expected, RequestBody};
 use super::error::{Code, Failure};
 use super::lock::words::Asked;
@@ -136,6 +136,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         entries: &mut Entries<S, R>,
     ) -> Result<(), Failure> {
         let mut writers = Writers::new(plan.goes_on);
+        let (mut is_any_allowed, mut denial) = (false, None);
         let outcome = async {
             while let Some(entry) = writers.beside(entries.next()).await? {
                 writers.check()?;
@@ -143,10 +144,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                     Ok(Some(put)) => put,
                     Ok(None) => continue,
                     Err(failure) => {
+                        if failure.code == Code::AccessDenied {
+                            denial.get_or_insert_with(|| failure.clone());
+                        }
                         writers.ended(&entry.name, Err(failure));
                         continue;
                     }
                 };
+                is_any_allowed = true;
                 let key = put.key.clone();
                 writers.make_room(&key).await;
                 if put.size <= SMALL_BYTES_MAX {
@@ -167,7 +172,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let outcome = outcome.await;
         // Whatever happened, what was begun is ended.
         writers.finish().await;
-        outcome.and_then(|()| writers.check())
+        outcome.and_then(|()| writers.check())?;
+        // Ignoring errors is no success for a sender who may write nothing.
+        match denial {
+            _ if is_any_allowed => Ok(()),
+            Some(denial) => Err(denial),
+            None => {
+                let target = (plan.bucket, &plan.request.key()[..]);
+                self.check_write(asker, target, &plan.headers, &plan.tags).await
+            }
+        }
     }
 
     async fn write_entry(
@@ -199,9 +213,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let Some(key) = plan.key(entry)? else { return Ok(None) };
         check_size(entry.size)?;
         let headers = plan.headers(entry)?;
-        for need in putting(plan.bucket, key.as_bytes(), !plan.tags.is_empty(), &headers) {
-            self.check(asker, &need).await?;
-        }
+        self.check_write(asker, (plan.bucket, key.as_bytes()), &headers, &plan.tags).await?;
         Ok(Some(Put {
             bucket: plan.bucket.to_owned(),
             key: Bytes::from(key),

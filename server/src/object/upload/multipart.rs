@@ -20,7 +20,7 @@ use crate::object::encryption::enveloped;
 use crate::object::error::{Error, Result};
 use crate::object::key::register::Write;
 use crate::object::list::Range;
-use crate::object::metadata::{encode_checksums, encode_metadata};
+use crate::object::metadata::{decode_metadata, encode_checksums, encode_metadata};
 use crate::object::replication::upload_attributes;
 use crate::object::store::Store;
 
@@ -30,6 +30,14 @@ pub const PART_BYTES_MIN: u64 = 5 << 20;
 pub const PART_NUMBER_MAX: u32 = 10_000;
 /// Part keys that are cleaned up at the same time.
 const CLEANUPS_IN_FLIGHT: usize = 32;
+
+impl Upload {
+    pub(super) fn info(self, key: &Bytes) -> UploadInfo {
+        let Self { class, checksum, attributes, protection, envelope, .. } = self;
+        let (_, tags) = decode_metadata(attributes).unwrap_or_default();
+        UploadInfo { key: key.clone(), checksum, class, tags, protection, envelope }
+    }
+}
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// Returns the upload id (text for clients).
@@ -71,7 +79,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub async fn upload(&self, bucket: &str, key: &Bytes, id: &str) -> Result<UploadInfo> {
         let (store, names) = self.upload_named(bucket, key, id).await?;
         let upload = store.visible_upload(&names).await?;
-        Ok(UploadInfo { key: key.clone(), checksum: upload.checksum, class: upload.class })
+        Ok(upload.info(key))
     }
 
     pub async fn put_part(

@@ -13,8 +13,7 @@ use bytes::Bytes;
 
 use super::{Upload, UploadPlace, begun_ms, id_text, is_of_store, names_in, parse_id, uploads_of};
 use crate::object::api::{
-    ListUploads, ListedPart, ListedUpload, OpenUpload, PartListing, UploadInfo, UploadListing,
-    UploadsFrom,
+    ListUploads, ListedPart, ListedUpload, OpenUpload, PartListing, UploadListing, UploadsFrom,
 };
 use crate::object::error::Result;
 use crate::object::list::Range;
@@ -75,8 +74,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     ) -> Result<PartListing> {
         let (store, names) = self.upload_named(bucket, key, id).await?;
         let upload = store.visible_upload(&names).await?;
-        let upload =
-            UploadInfo { key: key.clone(), checksum: upload.checksum, class: upload.class };
+        let upload = upload.info(key);
         let from = (after > 0).then(|| ListAfter::Key(names.part(after)));
         store.take_over_all(names.place.set, &names.parts).await?;
         let mut range = Range::from(names.place.set, names.parts.clone(), from);

@@ -117,6 +117,16 @@ impl Asker {
         matches!(self.identity, Identity::Anonymous)
     }
 
+    pub(super) fn facts(&self) -> &Facts {
+        &self.facts
+    }
+
+    /// The same sender, with a request that says something else.
+    pub(super) fn with_facts(&self, facts: Facts) -> Self {
+        let (identity, caller) = (self.identity.clone(), self.caller.clone());
+        Self { identity, caller, facts, policies: self.policies.clone() }
+    }
+
     /// Makes facts known that stand in the body.
     pub(in crate::s3) fn add_tags(&mut self, tags: &Tags) {
         facts::add_tags(&mut self.facts, tags);
@@ -454,7 +464,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 }
 
 /// Whether there is nothing to read.
-fn is_absence(error: &Error) -> bool {
+pub(super) fn is_absence(error: &Error) -> bool {
     matches!(
         error,
         Error::NoSuchKey | Error::NoSuchVersion | Error::Deleted { .. } | Error::IsMarker { .. }

@@ -198,7 +198,7 @@ fn comparing(request: &Request) -> Option<Need> {
     compares.then(|| Need::of_object(Action::GetObject, request.bucket(), request.key()))
 }
 
-/// Whoever has everything removed at once is not asked about each object.
+/// Each object that is removed is decided as well ([`super::effect`]).
 fn forcing(request: &Request) -> Result<Option<Need>, Failure> {
     let need = || Need::of_bucket(Action::ForceDeleteBucket, request.bucket());
     Ok(is_forced(&request.headers)?.then(need))
@@ -215,13 +215,10 @@ fn copying(request: &Request) -> Result<Vec<Need>, Failure> {
     Ok(needs)
 }
 
-/// What a copy needs beside, where its source turns out to have tags that it takes along.
-pub(in crate::s3) fn of_copied_tags(request: &Request) -> [Need; 2] {
+/// What a copy needs of its source, where that turns out to have tags that it takes along.
+pub(in crate::s3) fn of_copied_tags(request: &Request) -> Need {
     let whole = Some(read(request.origin(), GET).action);
-    [
-        Need { whole, ..read(request.origin(), GET_TAGS) },
-        Need::of_tags_written(request.bucket(), request.key()),
-    ]
+    Need { whole, ..read(request.origin(), GET_TAGS) }
 }
 
 fn read(origin: &Origin, actions: [Action; 2]) -> Need {
@@ -229,12 +226,7 @@ fn read(origin: &Origin, actions: [Action; 2]) -> Need {
 }
 
 /// The needs of writing an object, however it comes.
-pub(in crate::s3) fn putting(
-    bucket: &str,
-    key: &[u8],
-    with_tags: bool,
-    headers: &HeaderMap,
-) -> Vec<Need> {
+pub(super) fn putting(bucket: &str, key: &[u8], with_tags: bool, headers: &HeaderMap) -> Vec<Need> {
     let mut needs = vec![Need::of_object(Action::PutObject, bucket, key)];
     if with_tags {
         needs.push(Need::of_tags_written(bucket, key));

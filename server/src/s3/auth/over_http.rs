@@ -1,5 +1,6 @@
 //! Policies over HTTP. Each test of a known class names the way in which others were got past.
 
+mod effects;
 mod facts;
 mod forced;
 mod names;

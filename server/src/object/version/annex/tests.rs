@@ -183,7 +183,7 @@ fn what_is_protected_outlasts_every_removal() {
                 tag(store, name).await;
                 assert_eq!(remove(store, name).await, Err(refusal.clone()));
                 assert_eq!(
-                    store.delete_folder(BUCKET, &KEY, &|_, _| ()).await,
+                    store.delete_folder(BUCKET, &KEY, &async |_| true, &|_, _| ()).await,
                     Err(refusal.clone())
                 );
                 store
@@ -192,7 +192,10 @@ fn what_is_protected_outlasts_every_removal() {
                     .unwrap();
                 plain(store).await;
                 store.delete(BUCKET, &Deletion::of(KEY.clone())).await.unwrap();
-                assert_eq!(store.delete_bucket_whole(BUCKET, &|_, _| ()).await, Err(refusal));
+                assert_eq!(
+                    store.delete_bucket_whole(BUCKET, &async |_| true, &|_, _| ()).await,
+                    Err(refusal)
+                );
                 settle_all(store).await;
                 free_orphans(&store.for_records()).await;
                 assert_eq!(get(store, name).await.unwrap(), "kept");
@@ -203,7 +206,7 @@ fn what_is_protected_outlasts_every_removal() {
                         .unwrap(),
                     false => store.runtime().sleep(Duration::from_secs(60)).await,
                 }
-                store.delete_bucket_whole(BUCKET, &|_, _| ()).await.unwrap();
+                store.delete_bucket_whole(BUCKET, &async |_| true, &|_, _| ()).await.unwrap();
             });
         }
     }
