@@ -23,7 +23,7 @@ use report::Report;
 use scan::{Candidate, Scanner};
 use triage::Triage;
 
-/// Between two cycles.
+/// Between two cycles, unless a drive went offline or returned during the first.
 const CYCLE_PAUSE: Duration = Duration::from_secs(1);
 /// After a page with nothing to do, the scan sleeps this many times as long as the page took.
 const IDLE_FACTOR: u32 = 10;
@@ -34,7 +34,9 @@ const RESTART_AFTER: Duration = Duration::from_secs(5);
 pub async fn heal_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex, seats: Seats) {
     let mut healer = Healer::new(store.clone(), set, seats);
     loop {
-        store.runtime().sleep(CYCLE_PAUSE).await;
+        if !healer.triage.is_outdated() {
+            store.runtime().sleep(CYCLE_PAUSE).await;
+        }
         healer.cycle().await;
     }
 }
@@ -135,7 +137,8 @@ impl<M: Mailbox, R: Runtime> Healer<M, R> {
             if self.triage.should_restart(self.store.runtime().now(), RESTART_AFTER) {
                 return None;
             }
-            if !has_work {
+            // After a drive has returned, its backlog is due in the next cycle, so this one hurries to its end.
+            if !has_work && !self.triage.is_outdated() {
                 self.store.runtime().sleep((now.since(began) * IDLE_FACTOR).min(CYCLE_PAUSE)).await;
             }
             after = Some(next);

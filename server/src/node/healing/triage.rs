@@ -103,6 +103,11 @@ impl Triage {
         }
     }
 
+    /// Whether a drive went offline or returned after this cycle's first page.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
     /// Whether the cycle should end early, because its order is that of other drives.
     pub(super) fn should_restart(&self, now: Moment, runs_at_least: Duration) -> bool {
         self.is_outdated && now.since(self.began) >= runs_at_least
