@@ -11,7 +11,10 @@ import { Person, launch } from "./browser.js";
 import { pdf, tarball } from "./samples.js";
 import { newFolder, signIn, startNode, until } from "./server.js";
 
-const env = { MINIO_SITE_REGION: "eu-north-9" };
+const env = {
+  MINIO_SITE_REGION: "eu-north-9",
+  MINIO_KMS_SECRET_KEY: `master:${randomBytes(32).toString("base64")}`,
+};
 const [node, browser] = await Promise.all([startNode({ env }), launch()]);
 after(() => Promise.all([browser.close(), node.stop()]));
 
@@ -374,6 +377,43 @@ test("CSV and Parquet are tables, of which little is read", async () => {
   await person.press("Close");
   await person.follow("broken.parquet");
   await person.role("alert").waitFor();
+});
+
+test("restoring a version and editing metadata keep encryption, class and protection", async () => {
+  await node.put("/vault", undefined, { "x-amz-bucket-object-lock-enabled": "true" });
+  for (const algorithm of ["AES256", "aws:kms"]) {
+    const [key, attributes] = [
+      algorithm.replace(":", "-"),
+      {
+        "x-amz-server-side-encryption": algorithm,
+        "x-amz-storage-class": "REDUCED_REDUNDANCY",
+        "x-amz-website-redirect-location": "/elsewhere",
+        "x-amz-object-lock-legal-hold": "ON",
+        "x-amz-object-lock-mode": "GOVERNANCE",
+        "x-amz-object-lock-retain-until-date": "2099-01-01T00:00:00.000Z",
+      },
+    ];
+    const hasKept = async () => {
+      const answer = await node.s3("GET", `/vault/${key}`);
+      assert.equal(await answer.text(), "first");
+      const found = Object.keys(attributes).map((name) => [name, answer.headers.get(name)]);
+      assert.deepEqual(Object.fromEntries(found), attributes);
+    };
+    await node.put(`/vault/${key}`, "first", attributes);
+    await node.put(`/vault/${key}`, "second");
+    await person.open("buckets", { bucket: "vault" });
+    await person.follow(key);
+    await person.follow("Versions");
+    await person.press("Restore");
+    await person.submit("Restore");
+    await hasKept();
+    await person.follow("Details");
+    await person.edit("Metadata");
+    await person.press("Add entry");
+    await person.submit("Save", { "Name 1": "state", "Value 1": "reviewed" });
+    await person.sees("reviewed");
+    await hasKept();
+  }
 });
 
 test("a deleted object is restored, described and shared", async () => {

@@ -3,7 +3,7 @@
 import { fileName } from "../format";
 import { type Query, queryText } from "../state";
 import { crc32 } from "./checksum";
-import { type Sent, address, call, json, relay, unless } from "./http";
+import { Refusal, type Sent, address, call, json, relay, unless } from "./http";
 import { readToken } from "./session";
 import * as xml from "./xml";
 
@@ -128,7 +128,7 @@ export interface Head {
   storageClass: string;
   checksums: Pairs;
   metadata: Pairs;
-  /** Headers that a copy with other metadata has to be given again. */
+  /** Headers that a copy has to be given again, or it loses these attributes. */
   kept: Pairs;
 }
 
@@ -154,6 +154,17 @@ const toHeader = (value: string) =>
     ? value
     : `=?UTF-8?B?${btoa(String.fromCharCode(...new TextEncoder().encode(value)))}?=`;
 
+function isKept(name: string, value: string, all: Headers): boolean {
+  // The class of a version on a tier is the tier's name, which no copy can ask for.
+  if (name === "x-amz-storage-class") return value === "REDUCED_REDUNDANCY";
+  if (name === "x-amz-object-lock-legal-hold") return value === "ON";
+  if (name.startsWith("x-amz-object-lock-")) {
+    const until = all.get("x-amz-object-lock-retain-until-date") ?? "";
+    return Date.parse(until) > Date.now();
+  }
+  return /^x-(stored-|amz-website-|amz-server-side-encryption)/.test(name);
+}
+
 export async function head(place: ObjectPlace): Promise<Head> {
   const { headers } = await relay("HEAD", target(place), {
     headers: { "x-amz-checksum-mode": "ENABLED" },
@@ -170,7 +181,7 @@ export async function head(place: ObjectPlace): Promise<Head> {
     storageClass: headers.get("x-amz-storage-class") ?? "STANDARD",
     checksums: below("x-amz-checksum-").filter(([name]) => name !== "type"),
     metadata: below("x-amz-meta-"),
-    kept: [...headers].filter(([name]) => /^x-(stored-|amz-storage-class|amz-website-)/.test(name)),
+    kept: [...headers].filter(([name, value]) => isKept(name, value, headers)),
   };
 }
 
@@ -181,19 +192,31 @@ export async function range(place: ObjectPlace, head: Head, from: number, to: nu
   return (await relay("GET", target(place), { headers })).arrayBuffer();
 }
 
-/** Makes a copy of this version the current one. */
-export const restore = (place: ObjectPlace, headers: Record<string, string> = {}) =>
-  relay("PUT", target({ ...place, versionId: undefined }), {
-    headers: { "x-amz-copy-source": target(place), ...headers },
+/** Makes a copy of this version the current one, with the attributes of `head` unless `changes` names others. */
+async function copy(place: ObjectPlace, head: Head, changes: Record<string, string> = {}) {
+  const send = (kept: Pairs) =>
+    relay("PUT", target({ ...place, versionId: undefined }), {
+      headers: {
+        ...Object.fromEntries(kept),
+        "x-amz-copy-source": target(place),
+        "x-amz-copy-source-if-match": head.etag,
+        ...changes,
+      },
+    });
+  return send(head.kept).catch((error) => {
+    // A former master key only decrypts. The copy is encrypted under the current one.
+    if (!(error instanceof Refusal && error.code === "KMS.NotFoundException")) throw error;
+    return send(head.kept.filter(([name]) => !name.endsWith("-aws-kms-key-id")));
   });
+}
+
+export const restore = async (place: ObjectPlace) => copy(place, await head(place));
 
 export const setMetadata = (place: ObjectPlace, head: Head, type: string, metadata: Pairs) =>
-  restore(place, {
-    ...Object.fromEntries(head.kept),
+  copy(place, head, {
     ...Object.fromEntries(metadata.map(([name, value]) => [`x-amz-meta-${name}`, toHeader(value)])),
     "x-stored-content-type": type,
     "x-amz-metadata-directive": "REPLACE",
-    "x-amz-copy-source-if-match": head.etag,
   });
 
 export async function tags(place: Place): Promise<Pairs> {
