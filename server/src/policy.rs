@@ -7,6 +7,7 @@
 mod action;
 mod builtin;
 mod condition;
+mod cost;
 mod document;
 mod flaw;
 mod json;
@@ -17,6 +18,7 @@ mod written;
 
 pub use action::{Action, Scope};
 pub use builtin::{BUILTIN, DENIAL};
+pub use cost::check_cost;
 pub use document::{Effect, Home, POLICY_BYTES_MAX};
 pub use flaw::Flaw;
 pub use json::Json;
@@ -83,6 +85,13 @@ impl Policy {
         Ok(Self { statements: document::parse(text, home)? })
     }
 
+    /// As [`Self::examine`], of a policy that is submitted now and so has to pass [`check_cost`].
+    pub fn accept(text: &[u8], home: Home<'_>) -> Result<Self, Flaw> {
+        let policy = Self::examine(text, home)?;
+        check_cost(&Json::parse(text)?)?;
+        Ok(policy)
+    }
+
     /// As [`Self::parse`], where the policy is part of a larger document.
     pub fn of_json(document: &Json, home: Home<'_>) -> Result<Self, Flaw> {
         Ok(Self { statements: document::read(document, home).map_err(|flaw| flaw.at(document))? })
@@ -114,6 +123,14 @@ impl Policy {
             let patterns = &statement.resources;
             patterns.iter().any(pattern::Pattern::uses_existing_tags)
                 || statement.conditions.iter().any(condition::Condition::uses_existing_tags)
+        })
+    }
+
+    /// Whether any statement allows `caller` anything, under whichever conditions.
+    pub fn allows_anything_to(&self, caller: &Caller) -> bool {
+        self.statements.iter().any(|statement| {
+            statement.effect == Effect::Allow
+                && statement.principals.as_ref().is_none_or(|principals| principals.include(caller))
         })
     }
 

@@ -1,7 +1,7 @@
 //! Texts with wildcards and variables, as they stand in resources and in the values of conditions.
 //!
 //! What a variable stands for is taken literally: a star in a user's name is a star. Matching takes
-//! time in proportion to the product of the lengths at most, whatever the pattern.
+//! linear time, with the one exception that [`super::cost`] bounds.
 
 use super::key::{Facts, Key, Kind};
 
@@ -29,13 +29,6 @@ enum Piece {
 pub(super) struct Syntax {
     pub(super) wildcards: bool,
     pub(super) variables: bool,
-}
-
-/// A pattern without variables left.
-enum Step {
-    Character(char),
-    One,
-    Any,
 }
 
 impl Pattern {
@@ -107,40 +100,69 @@ impl Pattern {
 
     /// Whether `text` is what this describes. A variable without a value matches nothing.
     pub(super) fn matches(&self, text: &str, facts: &Facts) -> bool {
-        self.steps(facts).is_some_and(|steps| matches(&steps, text))
+        self.find_parts(text, facts).is_some()
     }
 
-    /// As [`Self::matches`], without regard to case.
+    /// The first part must begin the text and the last must end it. The leftmost match of each part in between leaves the
+    /// most room for the others, so nothing is tried twice.
+    fn find_parts(&self, text: &str, facts: &Facts) -> Option<()> {
+        let mut parts = self.parts();
+        let rest = strip_prefix(text, parts.next()?, facts)?;
+        let Some(last) = parts.next_back() else { return rest.is_empty().then_some(()) };
+        let rest = strip_suffix(rest, last, facts)?;
+        parts.try_fold(rest, |rest, part| after_first_match(rest, part, facts)).map(drop)
+    }
+
+    /// As [`Self::matches`], without regard to case. Only action names have wildcards here, and these have no variables.
     pub(super) fn matches_folded(&self, text: &str, facts: &Facts) -> bool {
-        let Some(steps) = self.steps(facts) else { return false };
-        let mut folded = Vec::with_capacity(steps.len());
-        for step in steps {
-            match step {
-                Step::Character(one) => folded.extend(one.to_lowercase().map(Step::Character)),
-                wildcard => folded.push(wildcard),
-            }
-        }
-        matches(&folded, &text.chars().flat_map(char::to_lowercase).collect::<String>())
-    }
-
-    fn steps(&self, facts: &Facts) -> Option<Vec<Step>> {
-        let mut steps = Vec::with_capacity(self.pieces.len());
-        for piece in &self.pieces {
-            match piece {
-                Piece::Character(one) => steps.push(Step::Character(*one)),
-                Piece::One => steps.push(Step::One),
-                Piece::Any => steps.push(Step::Any),
-                Piece::Variable { key, default } => {
-                    let value = facts.text_of(key).or_else(|| default.clone())?;
-                    steps.extend(value.chars().map(Step::Character));
+        let mut folded_text = text.chars().flat_map(char::to_lowercase);
+        if self.pieces.iter().any(|piece| matches!(piece, Piece::Any | Piece::One)) {
+            let mut pieces = Vec::with_capacity(self.pieces.len());
+            for piece in &self.pieces {
+                match piece {
+                    Piece::Character(one) => {
+                        pieces.extend(one.to_lowercase().map(Piece::Character))
+                    }
+                    other => pieces.push(other.clone()),
                 }
             }
+            return Self { pieces }.matches(&folded_text.collect::<String>(), facts);
         }
-        Some(steps)
+        let mut comes_next =
+            |one: char| one.to_lowercase().all(|folded| folded_text.next() == Some(folded));
+        let is_prefix = self.pieces.iter().all(|piece| match piece {
+            Piece::Character(one) => comes_next(*one),
+            other => other.value(facts).is_some_and(|value| value.chars().all(&mut comes_next)),
+        });
+        is_prefix && folded_text.next().is_none()
+    }
+
+    /// The characters that are compared at every position of a text; `None` if a variable is among them.
+    pub(super) fn searched_characters(&self) -> Option<usize> {
+        let mut inner = self.parts().skip(1).peekable();
+        let mut count = 0;
+        while let Some(part) = inner.next() {
+            if inner.peek().is_some() && part.contains(&Piece::One) {
+                let is_variable = |piece: &Piece| matches!(piece, Piece::Variable { .. });
+                count += (!part.iter().any(is_variable)).then_some(part.len())?;
+            }
+        }
+        Some(count)
+    }
+
+    /// What stands before, between and behind the stars.
+    fn parts(&self) -> impl DoubleEndedIterator<Item = &[Piece]> {
+        self.pieces.split(|piece| matches!(piece, Piece::Any))
     }
 }
 
 impl Piece {
+    /// What a variable stands for.
+    fn value(&self, facts: &Facts) -> Option<String> {
+        let Self::Variable { key, default } = self else { return None };
+        facts.text_of(key).or_else(|| default.clone())
+    }
+
     /// What stands between `${` and `}`.
     fn variable(inside: &str) -> Result<Self, String> {
         if let "*" | "?" | "$" = inside {
@@ -164,38 +186,39 @@ impl Piece {
     }
 }
 
-/// Goes back to the last star only: what an earlier one could take, the last one can as well.
-fn matches(steps: &[Step], text: &str) -> bool {
-    let mut rest = text.chars();
-    let mut at = 0;
-    // Where the last star stands, and what of the text it has not taken yet.
-    let mut star = None;
-    loop {
-        let before = rest.clone();
-        let next = rest.next();
-        let fits = match (steps.get(at), next) {
-            (None, None) => return true,
-            (Some(Step::Any), _) => {
-                star = Some((at, before.clone()));
-                at += 1;
-                rest = before;
-                continue;
-            }
-            (Some(Step::One), Some(_)) => true,
-            (Some(Step::Character(wanted)), Some(there)) => *wanted == there,
-            _ => false,
-        };
-        if fits {
-            at += 1;
-            continue;
-        }
-        let Some((star_at, taken)) = &mut star else { return false };
-        if taken.next().is_none() {
-            return false;
-        }
-        rest = taken.clone();
-        at = *star_at + 1;
+fn strip_prefix<'a>(text: &'a str, part: &[Piece], facts: &Facts) -> Option<&'a str> {
+    part.iter().try_fold(text, |rest, piece| match piece {
+        Piece::Character(one) => rest.strip_prefix(*one),
+        Piece::One => rest.strip_prefix(|_| true),
+        other => rest.strip_prefix(&other.value(facts)?),
+    })
+}
+
+fn strip_suffix<'a>(text: &'a str, part: &[Piece], facts: &Facts) -> Option<&'a str> {
+    part.iter().try_rfold(text, |rest, piece| match piece {
+        Piece::Character(one) => rest.strip_suffix(*one),
+        Piece::One => rest.strip_suffix(|_| true),
+        other => rest.strip_suffix(&other.value(facts)?),
+    })
+}
+
+/// What follows the leftmost match of `part` in `text`.
+fn after_first_match<'a>(text: &'a str, part: &[Piece], facts: &Facts) -> Option<&'a str> {
+    if part.contains(&Piece::One) {
+        return text.char_indices().find_map(|(at, _)| strip_prefix(&text[at..], part, facts));
     }
+    let mut wanted = String::new();
+    for piece in part {
+        match piece {
+            Piece::Character(one) => wanted.push(*one),
+            other => wanted.push_str(&other.value(facts)?),
+        }
+        // Repeated variables could make it far longer than the policy.
+        if wanted.len() > text.len() {
+            return None;
+        }
+    }
+    text.find(&wanted).map(|at| &text[at + wanted.len()..])
 }
 
 #[cfg(test)]
@@ -243,12 +266,47 @@ mod tests {
         assert!(!pattern("É*").matches_folded("eX", &facts));
     }
 
+    #[test]
+    fn every_short_pattern_matches_as_the_definition_says() {
+        fn by_definition(pattern: &[char], text: &[char]) -> bool {
+            match pattern.split_first() {
+                None => text.is_empty(),
+                Some(('*', rest)) => (0..=text.len()).any(|at| by_definition(rest, &text[at..])),
+                Some((one, rest)) => text.split_first().is_some_and(|(first, others)| {
+                    (*one == '?' || one == first) && by_definition(rest, others)
+                }),
+            }
+        }
+        fn words(letters: &[char], length: u32) -> impl Iterator<Item = Vec<char>> {
+            let base = letters.len();
+            (0..=length).flat_map(move |length| {
+                let word = move |n: usize| (0..length).map(move |at| n / base.pow(at) % base);
+                (0..base.pow(length)).map(move |n| word(n).map(|digit| letters[digit]).collect())
+            })
+        }
+        for written in words(&['a', 'é', '?', '*'], 6) {
+            let parsed = pattern(&String::from_iter(&written));
+            for text in words(&['a', 'é'], 4) {
+                let found = parsed.matches(&String::from_iter(&text), &Facts::default());
+                assert_eq!(found, by_definition(&written, &text), "{written:?} {text:?}");
+            }
+        }
+    }
+
     /// What takes exponential time elsewhere.
     #[test]
     fn no_pattern_takes_long() {
         let text = "a".repeat(5_000);
         let hostile = format!("{}b", "a*".repeat(2_000));
         assert!(!pattern(&hostile).matches(&text, &Facts::default()));
+        // Expanded, these patterns would have 10^11 characters.
+        let mut facts = Facts::default();
+        facts.set_text(Name::UserName, "a".repeat(10_000_000));
+        let variables = "${aws:username}".repeat(10_000);
+        for hostile in [variables.clone(), format!("*{variables}"), format!("*{variables}*")] {
+            assert!(!pattern(&hostile).matches(&text, &facts));
+        }
+        assert!(!pattern(&variables).matches_folded(&text, &facts));
     }
 
     /// A known class: a user named `*` was given every other user's folder.

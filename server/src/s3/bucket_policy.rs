@@ -88,7 +88,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         // Kept as plain UTF-8, which clients and all releases read.
         let text = encoding::decode(&text).map_err(|error| malformed(error.to_string().into()))?;
         let text = Bytes::from(text);
-        let policy = Policy::examine(&text, Home::Bucket(bucket)).map_err(malformed)?;
+        let policy = Policy::accept(&text, Home::Bucket(bucket)).map_err(malformed)?;
         if policy.is_public() && self.public_access(bucket).await?.blocks_policy {
             let text = "The bucket's public access block lets nobody set a public policy.";
             return Err(Failure::new(Code::AccessDenied, text));

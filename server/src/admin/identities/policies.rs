@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::{Context, Result, check_name};
 use crate::admin::refusal::{Reason, Refusal};
 use crate::identity::NamedPolicy;
-use crate::policy::{BUILTIN, DENIAL, Home, Json, POLICY_BYTES_MAX, Policy, written};
+use crate::policy::{BUILTIN, DENIAL, Home, Json, POLICY_BYTES_MAX, Policy, check_cost, written};
 use crate::s3::iso;
 
 /// A document that an identity may go by, as it is kept and told.
@@ -22,12 +22,15 @@ pub(super) fn understood(document: Json) -> Result<Json, Refusal> {
         reason: Reason::PolicyMalformed,
         message: format!("The policy is not valid: {reason}.").into(),
     };
-    Policy::of_json(&document, Home::User).map_err(|flaw| invalid(flaw.reason))?;
-    let document = written(document);
-    match document.to_string().len() {
-        0..=POLICY_BYTES_MAX => Ok(document),
-        length => Err(invalid(format!("it has {length} bytes; {POLICY_BYTES_MAX} are allowed"))),
+    // The length comes first: it bounds the work of the other checks.
+    let stored = written(document.clone());
+    let length = stored.to_string().len();
+    if length > POLICY_BYTES_MAX {
+        return Err(invalid(format!("it has {length} bytes; {POLICY_BYTES_MAX} are allowed")));
     }
+    Policy::of_json(&document, Home::User).map_err(|flaw| invalid(flaw.reason))?;
+    check_cost(&document).map_err(invalid)?;
+    Ok(stored)
 }
 
 pub(super) async fn add<M: Mailbox, R: Runtime>(
