@@ -50,7 +50,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             asked: self.asked(head),
             method: head.method.clone(),
             version: head.version,
-            path: secrets::address(head.uri.path()),
+            path: head.uri.path().to_owned(),
             query: secrets::query(head.uri.query().unwrap_or_default()),
             headers: secrets::headers(&head.headers),
             signer: None,
@@ -108,7 +108,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Ok(operation) => operation.name(),
             Err(_) => "Unknown",
         };
-        let key = target.key.map(|key| secrets::address(&String::from_utf8_lossy(&key)));
+        let key = target.key.map(|key| String::from_utf8_lossy(&key).into_owned());
         Asked { bucket: target.bucket, key, ..of(Service::S3, api.to_owned()) }
     }
 
@@ -132,18 +132,24 @@ impl Traced {
 
     /// The key that its form names.
     pub(super) fn is_about(&self, key: &[u8]) {
-        self.trace.borrow_mut().asked.key = Some(secrets::address(&String::from_utf8_lossy(key)));
+        self.trace.borrow_mut().asked.key = Some(String::from_utf8_lossy(key).into_owned());
     }
 
     /// One of the keys that its body names.
     pub(super) fn names(&self, key: &str, version: Option<&str>) {
-        let object = (secrets::address(key), version.map(secrets::address));
+        let object = (key.to_owned(), version.map(str::to_owned));
         self.trace.borrow_mut().asked.objects.push(object);
     }
 
     pub(super) fn fails(&self, failure: &Failure) {
         let error = format!("{}: {}", failure.code.name(), failure.message);
-        self.trace.borrow_mut().error = Some(error);
+        let mut trace = self.trace.borrow_mut();
+        trace.error = Some(error);
+        // An anonymous request that fails may be a presigned URL that was encoded twice, and is still valid.
+        if trace.signer.is_none() {
+            trace.path = secrets::without_presigned_query(&trace.path);
+            trace.asked.key = trace.asked.key.as_deref().map(secrets::without_presigned_query);
+        }
     }
 
     pub(super) fn is_answered(&self, status: StatusCode, headers: Headers) {

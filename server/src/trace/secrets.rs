@@ -1,5 +1,5 @@
 //! What no trace shows: whatever could sign, open or prove something. It is told by what it is called, so that what
-//! clients of later days send is hidden too.
+//! clients of later days send is hidden too. Object keys are shown as they are, whatever they look like.
 
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -24,6 +24,9 @@ const WORDS: [&str; 11] = [
 ];
 /// Parameters by which a browser signs in.
 const OF_SIGN_IN: [&str; 3] = ["code", "nonce", "state"];
+/// Parameters and headers whose values are keys, or parts of keys.
+const OF_KEYS: [&str; 6] =
+    ["delimiter", "key-marker", "marker", "prefix", "start-after", "x-amz-copy-source"];
 
 fn speaks_of_secrets(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
@@ -37,6 +40,7 @@ pub fn headers(headers: &HeaderMap) -> Headers {
         let value = match name {
             _ if *name == AUTHORIZATION => authorization(&value),
             _ if speaks_of_secrets(name.as_str()) => HIDDEN.to_owned(),
+            _ if OF_KEYS.contains(&name.as_str()) => value.into_owned(),
             _ => address(&value),
         };
         (capitalised(name.as_str()), value)
@@ -73,6 +77,7 @@ pub fn query(raw: &str) -> String {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let is_open = match (decode(name, true), decode(value, true)) {
             (Some(name), _) if OF_SIGN_IN.contains(&&*name) => false,
+            (Some(name), _) if OF_KEYS.contains(&&*name) => true,
             (Some(name), Some(value)) => !speaks_of_secrets(&name) && !is_secret_link(&value),
             _ => false,
         };
@@ -81,16 +86,22 @@ pub fn query(raw: &str) -> String {
     pairs.collect::<Vec<String>>().join("&")
 }
 
-/// A path, or anything else that may be a link.
-pub fn address(text: &str) -> String {
-    if let Some((path, parameters)) = text.split_once('?') {
-        return format!("{path}?{}", query(parameters));
+/// A header's value, which may be a link.
+fn address(text: &str) -> String {
+    match text.split_once('?') {
+        Some((path, parameters)) => format!("{path}?{}", query(parameters)),
+        None => without_presigned_query(text),
     }
-    // Who encodes a link once more makes a path of all of it.
-    let encoded = text.to_ascii_lowercase().find("%3f");
-    match encoded.filter(|encoded| speaks_of_secrets(&text[*encoded..])) {
-        Some(encoded) => format!("{}{HIDDEN}", &text[..encoded]),
-        None => text.to_owned(),
+}
+
+/// A client that encodes a presigned URL once more turns its query into a part of the path. This hides that part.
+pub fn without_presigned_query(path: &str) -> String {
+    let lower = path.to_ascii_lowercase();
+    let start = [lower.find('?'), lower.find("%3f")].into_iter().flatten().min();
+    let is_signed = |query: &str| query.contains("signature=") || query.contains("signature%3d");
+    match start.filter(|start| is_signed(&lower[*start..])) {
+        Some(start) => format!("{}{HIDDEN}", &path[..start]),
+        None => path.to_owned(),
     }
 }
 

@@ -156,6 +156,28 @@ fn the_account_of_a_deletion_names_all_its_objects() {
 }
 
 #[test]
+fn the_audit_log_shows_keys_unchanged_but_no_signature_of_a_url_that_was_encoded_twice() {
+    let world = world();
+    let accounts = audit(&world);
+    let (key, path) = ("report?token=7.txt", "/bucket/report%3Ftoken%3D7.txt");
+    assert_eq!(world.ask("PUT", path, &[], b"content").status, 200);
+    assert_eq!(world.ask_unsigned("GET", path, &[], b"").status, 403);
+    assert_eq!(world.ask("PUT", "/bucket/copy", &[("x-amz-copy-source", path)], b"").status, 200);
+    assert_eq!(world.ask("GET", "/bucket?prefix=report%3Ftoken%3D7", &[], b"").status, 200);
+    let twice = "/bucket/key%3FX-Amz-Signature%3Dc2lnbmVk";
+    assert_eq!(world.ask_unsigned("GET", twice, &[], b"").status, 403);
+    world.simulation.run_for(Duration::from_secs(1));
+    let texts = accounts.take();
+    let entry = |index: usize| serde_json::from_str::<Value>(&texts[index]).expect("JSON");
+    for index in [0, 1] {
+        assert_eq!(entry(index)["api"]["object"], key);
+    }
+    assert_eq!(entry(2)["requestHeader"]["X-Amz-Copy-Source"], path);
+    assert_eq!(entry(3)["requestQuery"]["prefix"], "report?token=7");
+    assert!(!texts[4].contains("c2lnbmVk"), "{}", texts[4]);
+}
+
+#[test]
 fn an_account_of_each_request_is_sent() {
     let world = world();
     let accounts = audit(&world);
