@@ -62,6 +62,19 @@ pub(super) fn put(
     Ok(User { secret, enabled, updated_ms: now_ms, ..before.unwrap_or_else(new) })
 }
 
+/// Any user can choose the name of a further access key, so an administrator is told how to get the name back.
+pub(super) async fn check_no_access_key<M: Mailbox, R: Runtime>(
+    context: &Context<'_, M, R>,
+    name: &str,
+) -> Result<()> {
+    let Some(key) = context.identities.read::<AccessKey>(name).await? else { return Ok(()) };
+    let message = format!(
+        "The name {name} is that of an access key of {}. Remove that key (mc admin accesskey rm), or choose another name.",
+        key.parent
+    );
+    Err(crate::admin::refusal::Refusal { reason: Reason::Reserved, message: message.into() }.into())
+}
+
 pub(super) async fn add<M: Mailbox, R: Runtime>(
     context: &Context<'_, M, R>,
     body: &[u8],
@@ -71,12 +84,10 @@ pub(super) async fn add<M: Mailbox, R: Runtime>(
     check_access_key(name)?;
     // A further key of a user does not change the user's own secret.
     let is_of_own_user = asking.user == name && asking.access_key != name;
-    if (context.is_reserved)(name)
-        || is_of_own_user
-        || context.identities.read::<AccessKey>(name).await?.is_some()
-    {
+    if (context.is_reserved)(name) || is_of_own_user {
         return Err(Reason::Reserved.into());
     }
+    check_no_access_key(context, name).await?;
     let put = |before: Option<User>| {
         // This core may not know yet that somebody has just shut it out.
         let is_as_it_signed = |user: &User| user.enabled && user.secret == *context.secret;

@@ -234,9 +234,7 @@ async fn put_person<M: Mailbox, R: Runtime>(
     }
     if person.entry.is_some() {
         check_access_key(name)?;
-        if context.identities.read::<AccessKey>(name).await?.is_some() {
-            return Err(Reason::Reserved.into());
-        }
+        crate::admin::identities::users::check_no_access_key(context, name).await?;
     }
     let put = |before: Option<User>| {
         let mut user = match person.entry {
