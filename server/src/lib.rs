@@ -7,6 +7,7 @@
 pub mod admin;
 pub mod banner;
 pub mod cli;
+mod client_address;
 pub mod cluster;
 pub mod config;
 pub mod console;

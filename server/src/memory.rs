@@ -24,6 +24,7 @@ const ARENA_BYTES_MAX: u64 = 1 << 30;
 /// A core takes so many quarters of its arena's size: four for that, one for payload outside of it (gathered,
 /// rebuilt, from peers), two for requests with their records and answers, and two for what connections buffer.
 const CORE_QUARTERS: u64 = 9;
+const REQUESTS_QUARTERS: u64 = 2;
 const CONNECTIONS_QUARTERS: u64 = 2;
 const CORE_BYTES_MIN: u64 = ARENA_BYTES_MIN / 4 * CORE_QUARTERS;
 /// Share of what is there beyond the least that goes to cores; the rest is for indexes.
@@ -72,6 +73,11 @@ impl Budget {
     /// All that one core takes.
     pub fn core_bytes(&self) -> u64 {
         self.arena_bytes / 4 * CORE_QUARTERS
+    }
+
+    /// Of that, what its requests hold, apart from object data.
+    pub fn request_bytes(&self) -> u64 {
+        self.arena_bytes / 4 * REQUESTS_QUARTERS
     }
 
     /// Of that, what its connections buffer.

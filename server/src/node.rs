@@ -4,6 +4,7 @@
 //! was added), start the cores, open the drives on their owners, listen. Stop: take no more connections,
 //! let requests finish, close the drives. `owners` says which core has which drive.
 
+mod admission;
 mod alone;
 mod arranging;
 pub mod bay;

@@ -57,5 +57,6 @@ pub use tier::sweep::{Sweep as TierSweep, TierUsage};
 pub use tier::{Carrier, Trip};
 pub use upload::checksums::Hasher;
 pub use upload::multipart::{PART_BYTES_MIN, PART_NUMBER_MAX};
+pub use upload::pieces::PIECE_BYTES;
 pub use upload::upload_sweep::Swept;
 pub use value::{Value, Values};

@@ -42,6 +42,8 @@ mod fuzz;
 mod hosts;
 mod incoming;
 mod lifecycle;
+#[cfg(test)]
+mod limit_tests;
 mod listing;
 mod location;
 mod lock;
@@ -56,6 +58,7 @@ mod read;
 mod remote;
 mod replication;
 mod request;
+mod request_memory;
 mod service;
 mod sigv2;
 mod sigv4;
@@ -139,6 +142,8 @@ pub struct Settings {
     /// Names this server in its answers.
     pub host_id: String,
     pub patience: Patience,
+    /// What the requests of one core may hold in memory, apart from object data.
+    pub request_bytes: u64,
     pub spool: Spool,
     pub throttle: Throttle,
     /// Below these a host's name is a bucket's.
@@ -191,6 +196,7 @@ struct Inner<M: Mailbox, R: Runtime> {
     console: Option<Site>,
     host_id: String,
     patience: Patience,
+    request_memory: request_memory::RequestMemory,
     spool: Spool,
     throttle: Throttle,
     requests_max: Cell<Option<NonZero<usize>>>,
@@ -210,7 +216,9 @@ struct Inner<M: Mailbox, R: Runtime> {
     replicated: Cell<Replicated>,
     frost: frost::Frost,
     census: admin::census::Census,
-    unpacking: tarball::Unpacking,
+    sign_outs: console::SignOuts,
+    /// Held while a thread seals or opens the body of an admin call.
+    key_derivation: Arc<futures_util::lock::Mutex<()>>,
 }
 
 impl<M: Mailbox, R: Runtime> Clone for Server<M, R> {
@@ -255,6 +263,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             console: configured.console,
             host_id: configured.host_id,
             patience: configured.patience,
+            request_memory: request_memory::RequestMemory::new(configured.request_bytes),
             spool: configured.spool,
             throttle: configured.throttle,
             requests_max: Cell::new(None),
@@ -273,7 +282,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             replicated: Cell::default(),
             frost: frost::Frost::default(),
             census: admin::census::Census::default(),
-            unpacking: tarball::Unpacking::default(),
+            sign_outs: console::SignOuts::default(),
+            key_derivation: Arc::default(),
         };
         let server = Self { inner: Rc::new(inner) };
         server.store().carry_with(server.carrier());
@@ -324,6 +334,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Returns when no audit and no event would be lost any more if the process ended, or after a while.
     pub async fn settle_webhooks(&self) {
         join(self.inner.audits.settle(), self.inner.events.targets.settle()).await;
+    }
+
+    pub(crate) fn is_trusted_proxy(&self, _address: std::net::IpAddr) -> bool {
+        false
     }
 
     fn store(&self) -> &Store<M, R> {

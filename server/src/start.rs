@@ -142,6 +142,7 @@ fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
             scheme: config.scheme(),
             host_id: host_id(),
             patience: s3::Patience::default(),
+            request_bytes: memory.request_bytes(),
             spool: s3::Spool::default(),
             throttle: s3::Throttle::new(config.cluster.as_ref().map_or(1, |all| all.nodes.len())),
             domains: config.domains.clone(),

@@ -28,7 +28,12 @@ pub fn read(
         let mut text = Vec::new();
         // One byte more tells that there is more.
         let read = file.take(left + 1).read_to_end(&mut text).map_err(|error| strange(&error))?;
-        left = left.checked_sub(read as u64).ok_or(Reason::BodyTooLong)?;
+        left = left.checked_sub(read as u64).ok_or_else(|| {
+            Refusal::because(
+                Reason::BodyTooLong,
+                format!("its files may have {bytes_max} bytes together"),
+            )
+        })?;
         documents.push((path, text));
     }
     Ok(documents)

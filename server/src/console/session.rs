@@ -6,7 +6,7 @@
 //! Cookies do not tell ports apart: a stored page on the port of S3 can have the cookie sent, and any service of the
 //! same host receives it. Neither has the token.
 //!
-//! Nothing is kept of a session, and it holds no secret. So it is good on every node, root's also while no drive
+//! A session is stored only once it is signed out, and it holds no secret. So it is good on every node, root's also while no drive
 //! answers, and it ends when its access key does or gets another secret. Only who has the secret can make one.
 
 use base64::Engine;

@@ -1,4 +1,4 @@
-//! Who comes in: listening on a core, telling peers from clients, limits on connections, and closing.
+//! Accepts the connections of one core, tells peers from clients, and closes them. [`super::admission`] has the limits.
 
 use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
@@ -17,7 +17,9 @@ use basalt_net::service;
 use basalt_net::wire::handshake::Identity;
 use futures_channel::oneshot::{self, Receiver, Sender};
 use futures_util::future::{Either, FutureExt, Shared, select};
+use rustix::process::{Resource, getrlimit};
 
+use super::admission::{Admissions, Eviction, Limits, Slot};
 use super::memory::Allowance;
 use super::peering::{Caller, Serving};
 use super::secure::Acceptor;
@@ -25,10 +27,6 @@ use super::stream::HttpStream;
 use super::{CoreServer, NodeConfig};
 use crate::s3::Console;
 
-/// Connections that one core serves at the same time, and how many more it tells to come later;
-/// what comes on top of those is closed at once.
-const CONNECTIONS_MAX: usize = 4096;
-const TURNED_AWAY_MAX: usize = 256;
 /// How long requests may take to finish when the node stops.
 const DRAIN: Duration = Duration::from_secs(30);
 /// Between two looks at whether all connections are closed.
@@ -54,7 +52,7 @@ pub(super) struct Door<F> {
     /// The connections of peers end when this sender is dropped.
     serves_peers: Rc<Cell<Option<Sender<()>>>>,
     peers_closed: Shared<Receiver<()>>,
-    clients: Rc<Cell<usize>>,
+    clients: Admissions,
     buffers: Allowance,
 }
 
@@ -69,7 +67,9 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
         let certificates = config.certificates.as_ref();
         let acceptor = certificates.map(|found| Acceptor::watch(runtime, found)).transpose();
         let acceptor = acceptor.map_err(std::io::Error::other)?;
-        let (runtime, clients) = (runtime.clone(), Rc::default());
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let limits = Limits::of_clients(config.connections_bytes, files / u64::from(config.cores));
+        let (runtime, clients) = (runtime.clone(), Admissions::new(limits));
         let buffers = Allowance::of(config.connections_bytes);
         let (serves_peers, peers_closed) = oneshot::channel();
         let (serves_peers, peers_closed) =
@@ -94,15 +94,14 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
         spread: &Spread,
         inlet: Inlet<Guest>,
     ) -> std::io::Result<()> {
-        let (door, spawner) = (self.clone(), self.runtime.clone());
+        let door = self.clone();
         spread.listen(&self.runtime, address, inlet, move |stream| {
-            let client = Counted::of(&door.clients);
-            let admission = Admission::of(door.clients.get());
-            if admission != Admission::Closed {
-                let door = door.clone();
-                let entering = async move { door.enter(stream, admission, client).await };
-                spawner.spawn(entering);
+            let from = stream.peer_address().ip();
+            if let Some(slot) = door.clients.serve(from, door.server.is_trusted_proxy(from)) {
+                return door.runtime.spawn(door.clone().enter(stream, slot));
             }
+            let (slot, eviction) = door.clients.hold(from);
+            door.runtime.spawn(until(eviction, door.clone().enter(stream, slot)));
         })?;
         Ok(())
     }
@@ -114,19 +113,20 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
         spread: &Spread,
         inlet: Inlet<Guest>,
     ) -> std::io::Result<()> {
-        let door = self.clone();
+        let (door, handshakes) = (self.clone(), Admissions::new(Limits::PEERS));
         spread.listen(&self.runtime, address, inlet, move |stream| {
+            let (slot, eviction) = handshakes.hold(stream.peer_address().ip());
             let door = door.clone();
-            door.runtime.clone().spawn(async move {
+            door.runtime.clone().spawn(until(eviction, async move {
                 match &door.acceptor {
-                    None => door.serve_peer(Caller::peer(stream), ()).await,
+                    None => door.serve_peer(Caller::peer(stream), slot).await,
                     Some(acceptor) => {
                         if let Some(stream) = acceptor.accept(stream).await {
-                            door.serve_peer(stream.for_peer(), ()).await;
+                            door.serve_peer(stream.for_peer(), slot).await;
                         }
                     }
                 }
-            });
+            }));
         })?;
         Ok(())
     }
@@ -135,14 +135,14 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
     pub(super) fn serve_console(&self, listener: Listener, console: Rc<Console>) {
         let door = self.clone();
         listener.serve(&self.runtime, move |stream| {
-            let client = Counted::of(&door.clients);
-            if Admission::of(door.clients.get()) == Admission::Served {
-                door.runtime.spawn(door.clone().enter_console(Rc::clone(&console), stream, client));
+            let from = stream.peer_address().ip();
+            if let Some(slot) = door.clients.serve(from, door.server.is_trusted_proxy(from)) {
+                door.runtime.spawn(door.clone().enter_console(Rc::clone(&console), stream, slot));
             }
         });
     }
 
-    async fn enter_console(self, console: Rc<Console>, stream: TcpStream, _client: Counted) {
+    async fn enter_console(self, console: Rc<Console>, stream: TcpStream, _slot: Slot) {
         let (from, grant) = (stream.peer_address().ip(), self.buffers.grant());
         let (server, bytes) = (&self.server, grant.buffer_bytes());
         let Some(acceptor) = &self.acceptor else {
@@ -154,46 +154,42 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
         }
     }
 
-    /// `client` counts it among the clients, until it has proved to be a peer.
-    async fn enter(self, stream: TcpStream, admission: Admission, client: Counted) {
+    /// `slot` counts the connection among the clients, until it has proved to be a peer.
+    async fn enter(self, stream: TcpStream, slot: Slot) {
         let from = stream.peer_address().ip();
         match (&self.acceptor, &self.peers) {
             (Some(acceptor), peers) => match acceptor.accept(stream).await {
                 Some(stream) if peers.is_some() && stream.is_of_peer() => {
-                    self.serve_peer(stream.for_peer(), client).await;
+                    self.serve_peer(stream.for_peer(), slot).await;
                 }
-                Some(stream) => self.serve_client(stream, admission, from).await,
+                Some(stream) => self.serve_client(stream, &slot, from).await,
                 None => {}
             },
             (None, Some(_)) => match Caller::of(&self.runtime, stream).await {
-                Caller::Peer(stream) => self.serve_peer(stream, client).await,
-                Caller::Client(stream) => self.serve_client(stream, admission, from).await,
+                Caller::Peer(stream) => self.serve_peer(stream, slot).await,
+                Caller::Client(stream) => self.serve_client(stream, &slot, from).await,
                 Caller::Nobody => {}
             },
-            (None, None) => self.serve_client(HttpStream::new(stream), admission, from).await,
+            (None, None) => self.serve_client(HttpStream::new(stream), &slot, from).await,
         }
     }
 
     async fn serve_client(
         &self,
         stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 'static,
-        admission: Admission,
+        slot: &Slot,
         from: IpAddr,
     ) {
         let stopped = self.stopped.clone();
-        match admission {
-            Admission::Served => {
-                let grant = self.buffers.grant();
-                self.server.serve_connection(stream, from, grant.buffer_bytes(), stopped).await;
-            }
-            Admission::TurnedAway | Admission::Closed => {
-                self.server.turn_away(stream, from, stopped).await;
-            }
+        if !slot.is_served() {
+            return self.server.turn_away(stream, from, stopped).await;
         }
+        let grant = self.buffers.grant();
+        self.server.serve_connection(stream, from, grant.buffer_bytes(), stopped).await;
     }
 
-    /// Until it is trusted, it counts as what `untrusted` counts.
-    async fn serve_peer(&self, stream: impl Stream, untrusted: impl Sized) {
+    /// The slot is dropped when the handshake has succeeded.
+    async fn serve_peer(&self, stream: impl Stream, untrusted: Slot) {
         let Some(peers) = self.peers.clone() else { return };
         let ForPeers { identity, reach, credit_bytes, serving } = peers;
         let identity = reach.narrow(identity);
@@ -219,9 +215,9 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
     /// Waits until the connections of clients are closed, but not for ever.
     pub(super) async fn drain(&self) {
         let deadline = self.runtime.now().plus(DRAIN);
-        while self.clients.get() > 0 {
+        while self.clients.count() > 0 {
             if self.runtime.now() >= deadline {
-                let open = self.clients.get();
+                let open = self.clients.count();
                 tracing::warn!(open, "connections cut off: they did not finish in time");
                 return;
             }
@@ -230,50 +226,7 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
     }
 }
 
-/// One of what is counted, for as long as it is held.
-struct Counted(Rc<Cell<usize>>);
-
-impl Counted {
-    fn of(count: &Rc<Cell<usize>>) -> Self {
-        count.set(count.get() + 1);
-        Self(count.clone())
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
-    }
-}
-
-/// What becomes of a new connection.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Admission {
-    Served,
-    TurnedAway,
-    Closed,
-}
-
-impl Admission {
-    /// `open` counts the connections of the core, the new one included.
-    fn of(open: usize) -> Self {
-        match open {
-            _ if open <= CONNECTIONS_MAX => Self::Served,
-            _ if open <= CONNECTIONS_MAX + TURNED_AWAY_MAX => Self::TurnedAway,
-            _ => Self::Closed,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn connections_beyond_the_limit_are_told_and_then_closed() {
-        assert_eq!(Admission::of(CONNECTIONS_MAX), Admission::Served);
-        assert_eq!(Admission::of(CONNECTIONS_MAX + 1), Admission::TurnedAway);
-        assert_eq!(Admission::of(CONNECTIONS_MAX + TURNED_AWAY_MAX), Admission::TurnedAway);
-        assert_eq!(Admission::of(CONNECTIONS_MAX + TURNED_AWAY_MAX + 1), Admission::Closed);
-    }
+/// Serves a pending connection, and closes it if it is evicted.
+async fn until(eviction: Eviction, serving: impl Future<Output = ()>) {
+    select(pin!(eviction.happens()), pin!(serving)).await;
 }

@@ -10,7 +10,7 @@ mod completion;
 pub(super) mod family;
 pub(super) mod multipart;
 pub(super) mod parts;
-mod pieces;
+pub(super) mod pieces;
 pub(super) mod relocated;
 mod shown;
 pub(super) mod upload_list;

@@ -28,6 +28,8 @@ pub(super) type Answer<M, R> = Response<AnswerBody<ObjectBody<M, R>, R>>;
 /// The body of an answer. While it lives, its request has not ended.
 pub(super) struct AnswerBody<S, R: Runtime> {
     content: Content<S>,
+    /// The size of a document that was built for this response. Object data is not counted here.
+    document_bytes: usize,
     /// For a peer that pauses.
     keeper: Option<Box<dyn Fn()>>,
     watch: Option<Rc<Watch<R>>>,
@@ -66,8 +68,22 @@ impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
     }
 
     pub(super) fn whole(bytes: Bytes) -> Self {
-        let bytes = (!bytes.is_empty()).then_some(bytes);
-        Self { content: Content::Whole(bytes), keeper: None, watch: None, flight: None }
+        Self::of(Content::Whole((!bytes.is_empty()).then_some(bytes)))
+    }
+
+    fn document(bytes: Bytes) -> Self {
+        let document_bytes = bytes.len();
+        let mut body = Self::whole(bytes);
+        body.document_bytes = document_bytes;
+        body
+    }
+
+    fn of(content: Content<S>) -> Self {
+        Self { content, document_bytes: 0, keeper: None, watch: None, flight: None }
+    }
+
+    pub(super) fn document_bytes(&self) -> u64 {
+        self.document_bytes as u64
     }
 
     /// `length` bytes of `source`. The first of them are read before this returns, so that a body
@@ -80,11 +96,11 @@ impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
         let keeper = source.keeper();
         let next = Box::pin(std::future::ready((source, Ok(Some(first)))));
         let content = Content::Streamed { next, remaining: length, warm: 0 };
-        Ok(Self { content, keeper, watch: None, flight: None })
+        Ok(Self { content, document_bytes: 0, keeper, watch: None, flight: None })
     }
 
     pub(super) fn endless(news: LocalBoxStream<'static, Bytes>) -> Self {
-        Self { content: Content::Endless(news), keeper: None, watch: None, flight: None }
+        Self::of(Content::Endless(news))
     }
 
     /// The request ends, for `watch`, when this body is dropped.
@@ -200,19 +216,19 @@ pub(super) fn empty<M: Mailbox, R: Runtime>(status: StatusCode) -> Answer<M, R> 
 }
 
 pub(super) fn xml<M: Mailbox, R: Runtime>(document: String) -> Answer<M, R> {
-    let mut answer = Response::new(AnswerBody::whole(Bytes::from(document)));
+    let mut answer = Response::new(AnswerBody::document(Bytes::from(document)));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
     answer
 }
 
 pub(super) fn json<M: Mailbox, R: Runtime>(document: impl Into<Bytes>) -> Answer<M, R> {
-    let mut answer = Response::new(AnswerBody::whole(document.into()));
+    let mut answer = Response::new(AnswerBody::document(document.into()));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     answer
 }
 
 pub(super) fn text<M: Mailbox, R: Runtime>(text: String) -> Answer<M, R> {
-    let mut answer = Response::new(AnswerBody::whole(Bytes::from(text)));
+    let mut answer = Response::new(AnswerBody::document(Bytes::from(text)));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     answer
 }

@@ -18,10 +18,14 @@ use super::checksum;
 use super::chunked::Decoder;
 use super::error::{Code, Failure};
 use super::request::Request;
+use super::request_memory::UNRESERVED_BYTES;
 use super::watch::Watch;
 use super::xml::{DOCUMENT_BYTES_MAX, too_long};
 use crate::object::error::SourceError;
 use crate::object::{Algorithm, Checksum, Hasher, Source, Sums};
+
+/// A request holds its document, what was parsed from it, and what it makes of that.
+const DOCUMENT_COPIES: u64 = 3;
 
 /// What a body has to be, learned from the head of its request.
 pub(super) struct Expected {
@@ -274,6 +278,12 @@ impl<'a, B: Body<Data = Bytes> + Unpin, R: Runtime> RequestBody<'a, B, R> {
         while let Some(bytes) = self.next().await? {
             if document.len() + bytes.len() > bytes_max {
                 return Err(long());
+            }
+            // A length that was only stated reserves nothing.
+            if (document.len() + bytes.len()) as u64 > UNRESERVED_BYTES / 2 {
+                let length = self.expected.length.unwrap_or(bytes_max as u64);
+                self.watch.reserve(length * DOCUMENT_COPIES).await?;
+                document.reserve(length as usize - document.len());
             }
             document.extend_from_slice(&bytes);
         }

@@ -23,13 +23,15 @@ use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 use hyper::server::conn::http1;
 use hyper::service::{HttpService, service_fn};
 
+use super::request_memory::Account;
 use super::tally::Tally;
 use super::watch::{Verdict, Watch};
 use super::{Console, Patience, Server};
+use crate::client_address::ClientAddress;
 
 /// What is longer is not read to its end, and refused without S3's words. S3's own limits, which
 /// are lower, are the service's.
-const HEAD_BYTES_MAX: usize = 20 << 10;
+const HEAD_BYTES_MAX: usize = 30 << 10;
 /// What nobody wants is read in pieces of so many bytes, so many of them before others get their turn.
 const DROPPED_BYTES: usize = 16 << 10;
 const DROPPED_AT_ONCE: usize = 16;
@@ -46,7 +48,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) where
         S: Read + Write + Unpin + 'static,
     {
-        let watch = Rc::new(Watch::new(self.inner.runtime.clone(), self.inner.patience));
+        let watch = self.watch_connection(peer);
         let service = service_fn(|request: http::Request<Incoming>| {
             // Now, and not when the future is first polled: hyper may read on before that.
             watch.request_begins();
@@ -61,9 +63,17 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         serve(stream, &self.inner.runtime, seen, buffer_bytes, service, stop).await;
     }
-}
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+    fn watch_connection(&self, peer: IpAddr) -> Rc<Watch<R>> {
+        let memory = self.inner.request_memory.account(self.limited_client(peer));
+        Rc::new(Watch::new(self.inner.runtime.clone(), self.inner.patience).with_memory(memory))
+    }
+
+    /// The address that limits for one client go by. A trusted proxy has none: it stands for many clients.
+    pub(super) fn limited_client(&self, peer: IpAddr) -> Option<ClientAddress> {
+        (!self.is_trusted_proxy(peer)).then(|| ClientAddress::of(peer))
+    }
+
     /// As [`Self::serve_connection`], on the port of the console.
     pub(crate) async fn serve_console<S>(
         &self,
@@ -74,7 +84,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) where
         S: Read + Write + Unpin + 'static,
     {
-        let watch = &Rc::new(Watch::new(self.inner.runtime.clone(), self.inner.patience));
+        let watch = &self.watch_connection(peer);
         let service = service_fn(|request: http::Request<Incoming>| {
             watch.request_begins();
             async move { Ok(self.respond_as_console(console, request, peer, watch).await) }
@@ -167,7 +177,9 @@ async fn serve<S, R, F, B>(
             Event::Timer => {
                 let closes = match watch.verdict() {
                     Verdict::Close => true,
-                    Verdict::Paused => lacks_room(),
+                    Verdict::Paused => {
+                        lacks_room() || watch.memory().is_some_and(Account::is_in_the_way)
+                    }
                     Verdict::Wait | Verdict::BodyTimedOut => false,
                 };
                 if closes {
@@ -276,6 +288,9 @@ impl<S: Read + Write + Unpin, R: Runtime> Write for Watched<S, R> {
 
     fn poll_flush(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(task);
+        if flushed.is_ready() {
+            self.watch.flushed();
+        }
         self.note(flushed, |()| 0)
     }
 

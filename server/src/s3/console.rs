@@ -8,6 +8,7 @@ mod archive;
 mod relay;
 mod reply;
 mod sign_in;
+mod sign_out;
 mod signing;
 
 use std::cell::RefCell;
@@ -42,6 +43,7 @@ use crate::console::history::History;
 use crate::console::session::PageToken;
 use crate::policy::{Action, Home, Policy};
 use reply::Reply;
+pub(super) use sign_out::SignOuts;
 use signing::Visitor;
 
 /// Of what pages send that is no object.
@@ -98,6 +100,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         watch: &Rc<Watch<R>>,
     ) -> Reply {
         let (head, mut body) = request.into_parts();
+        if let Some(memory) = watch.memory() {
+            memory.release();
+        }
         let work = async {
             let now_ms = self.inner.runtime.wall().0;
             let visit = Visit {
@@ -165,11 +170,12 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         match asked {
             ("GET", "session") => return self.tell_session(&page).await,
             ("POST", "session") => return self.sign_in(&page, body).await,
-            ("DELETE", "session") => return Ok(self.keep(&page, "")),
+            ("DELETE", "session") => return self.sign_out(&page).await,
             ("POST", "provider") => return self.send_to_provider(&page).await,
             _ => {}
         }
         let Some(visitor) = self.visitor(&page).await? else { return Ok(reply::no_session()) };
+        self.watch.authenticated();
         match asked {
             ("GET" | "HEAD" | "PUT" | "POST" | "DELETE", "relay") => {
                 self.relay(&visitor, body).await
@@ -232,7 +238,9 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
     async fn check_policy(&self, body: &mut Incoming) -> Result<Reply, Failure> {
         let document = self.read(body, DOCUMENT_BYTES_MAX).await?;
         let home = self.query.filled("bucket").map_or(Home::User, Home::Bucket);
-        Ok(reply::json(&json!({ "fault": Policy::parse(&document, home).err() })))
+        Ok(reply::json(
+            &json!({ "fault": Policy::accept(&document, home).err().map(|flaw| flaw.reason) }),
+        ))
     }
 
     /// Metrics and their past, for whoever may read metrics.

@@ -23,6 +23,8 @@ use super::xml::{self, Element, Writer, malformed};
 use crate::object::{Condition, Deleted, Deletion, Error};
 
 const KEYS_MAX: usize = 1000;
+/// Enough for that many longest keys with every byte escaped, each with a version and an ETag.
+const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 
 pub(super) const FORCE: &str = "x-minio-force-delete";
 
@@ -66,7 +68,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             let text = "The request lacks Content-MD5 or an x-amz-checksum of its body.";
             return Err(Failure::new(Code::InvalidRequest, text));
         }
-        let document = RequestBody::new(body, watch, expected).document().await?;
+        let too_long = || xml::too_long(DOCUMENT_BYTES_MAX);
+        let document = RequestBody::new(body, watch, expected);
+        let document = document.document_within(DOCUMENT_BYTES_MAX, too_long).await?;
         let mut deletions = Deletions::parse(&document)?;
         for (index, entry) in deletions.entries.iter_mut().enumerate() {
             if index % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !asker.is_root() {
@@ -87,7 +91,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 traced.names(&entry.key, entry.version.as_deref());
             }
         }
-        let outcomes = self.delete_entries(request, &deletions.entries).await?;
+        let outcomes = self.delete_entries(request, &asker, &deletions.entries).await?;
         Ok(answer::xml(deletions.answer(&outcomes)))
     }
 
@@ -105,13 +109,19 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     async fn delete_entries(
         &self,
         request: &Request,
+        asker: &Asker,
         entries: &[Entry],
     ) -> Result<Vec<Result<Deleted, Failure>>, Failure> {
         let valid: Vec<Deletion> =
             entries.iter().filter_map(|entry| entry.deletion.clone().ok()).collect();
         let removed = |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
-        let mut done =
-            self.store().delete_many(request.bucket(), &valid, &removed).await?.into_iter();
+        // A sender who may delete none of the keys does not learn whether the bucket exists.
+        let mut done = match valid.is_empty() && !asker.is_root() {
+            true => Vec::new().into_iter(),
+            false => {
+                self.store().delete_many(request.bucket(), &valid, &removed).await?.into_iter()
+            }
+        };
         let outcome = |entry: &Entry| {
             let deletion = entry.deletion.clone()?;
             match done.next().expect("one for each valid entry") {
@@ -126,7 +136,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 
 impl Deletions {
     fn parse(document: &[u8]) -> Result<Self, Failure> {
-        let root = xml::parse(document, "Delete")?;
+        let root = xml::parse_any(document)?;
+        if root.name != "Delete" {
+            return Err(malformed(&root.name));
+        }
         root.allow(&["Quiet", "Object"])?;
         let quiet = root.child_text("Quiet").is_some_and(|quiet| quiet.trim() == "true");
         let objects = root.children.iter().filter(|child| child.name == "Object");

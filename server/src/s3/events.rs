@@ -18,7 +18,7 @@ use http::HeaderMap;
 
 use super::Server;
 use super::auth::Identity;
-use super::error::Failure;
+use super::error::{Code, Failure};
 use super::operation::Operation;
 use super::request::Request;
 use crate::events::{Cause, Event, Kind, Listeners, Version};
@@ -89,7 +89,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<(), Failure> {
         self.inner.settings.await_first_look().await;
         if self.inner.events.targets.are_there() {
-            occasion.rules = Some(Box::pin(self.recent_rules(bucket)).await?);
+            occasion.rules = match Box::pin(self.recent_rules(bucket)).await {
+                // The operation reports that, once it is authorised.
+                Err(failure) if failure.code == Code::NoSuchBucket => None,
+                rules => Some(rules?),
+            };
         }
         Ok(())
     }

@@ -12,10 +12,12 @@ use sha2::{Digest, Sha256};
 
 use super::error::Failure;
 use super::object::check_size;
+use super::request_memory::UNRESERVED_BYTES;
 use super::sigv4::hex_into;
 use super::spool::{PIECE_BYTES, Spool};
 use super::tally::Flight;
 use super::watch::Watch;
+use crate::client_address::ClientAddress;
 use crate::object::error::SourceError;
 
 /// An unread rest of a body that is read before the request is answered.
@@ -58,6 +60,9 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
                 Some(Err(_)) => return Err(SourceError::Incomplete.into()),
                 None => break,
             }
+            if whole.len() as u64 > UNRESERVED_BYTES {
+                watch.reserve(HELD_BYTES_MAX as u64).await?;
+            }
             if whole.len() > HELD_BYTES_MAX {
                 self.held = Some(stream::iter([whole.freeze()]).boxed_local());
                 return Ok(None);
@@ -72,12 +77,13 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
     /// As [`Self::hold`], of a body that is too long for that.
     pub(super) async fn spool<R: Runtime>(
         &mut self,
-        spool: &Spool,
+        (spool, client): (&Spool, Option<ClientAddress>),
         runtime: &R,
         watch: &Watch<R>,
     ) -> Result<String, Failure> {
         check_size(self.body.size_hint().lower())?;
-        let mut spooled = spool.begin(runtime).await?;
+        watch.reserve(PIECE_BYTES as u64).await?;
+        let mut spooled = spool.begin(client, runtime).await?;
         let (mut piece, mut sha256, mut size) = (BytesMut::new(), Sha256::new(), 0);
         while let Some(bytes) = self.next(watch).await? {
             let bytes = bytes.map_err(|_| SourceError::Incomplete)?;

@@ -11,6 +11,7 @@ use super::auth::{Asker, Authorized, parse_decimal};
 use super::bucket::owner;
 use super::error::Failure;
 use super::extras::Extras;
+use super::operation::Operation;
 use super::request::{Request, check_key};
 use super::target::encode_into;
 use super::xml::Writer;
@@ -85,6 +86,23 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let extras = self.extras(page.request, asker, objects).await?;
         Ok(answer::xml(page.document(&listing, &extras)))
     }
+}
+
+/// What a request holds while it builds a listing; nothing if it asks for none.
+pub(super) fn memory_bytes(request: &Request) -> u64 {
+    /// A typical record with its XML. A larger response is counted once it is built.
+    const ENTRY_BYTES: u64 = 1 << 10;
+    const PAGE_MAX: u64 = 1000;
+    let limit = match request.operation {
+        Operation::ListObjects | Operation::ListObjectsV2 | Operation::ListObjectVersions => {
+            "max-keys"
+        }
+        Operation::ListUploads => "max-uploads",
+        Operation::ListParts => "max-parts",
+        _ => return 0,
+    };
+    let entries = request.parameter(limit).and_then(|text| text.parse().ok());
+    ENTRY_BYTES * entries.unwrap_or(PAGE_MAX).min(PAGE_MAX)
 }
 
 impl<'a> Page<'a> {

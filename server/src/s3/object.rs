@@ -18,7 +18,7 @@ use super::versioning::{DELETE_MARKER, set_version, set_written_version, version
 use super::watch::Watch;
 use super::{Server, checksum, encryption, tagging};
 use crate::events::{Kind, Version};
-use crate::object::{Checksum, Condition, Deleted, Deletion, Error, Put, Written};
+use crate::object::{Checksum, Condition, Deleted, Deletion, Error, PIECE_BYTES, Put, Written};
 
 /// Longest object or part of one PUT, in bytes.
 const PUT_BYTES_MAX: u64 = 5 << 30;
@@ -31,6 +31,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         body: &mut B,
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
+        let is_anonymous = authorized.asker().is_anonymous();
         let expected = Expected::new(authorized, &request.headers, Checksums::BODY)?;
         let is_open = expected.is_open();
         let put = Put {
@@ -46,6 +47,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let store = self.store_to_write(&request.headers)?;
         let mut body = RequestBody::new(body, watch, expected);
         let written = match is_open {
+            // An idle anonymous upload must not hold the memory that signed ones wait for.
+            true if is_anonymous => {
+                self.check_prospect(&put).await?;
+                watch.reserve(PIECE_BYTES as u64).await?;
+                Box::pin(store.put_in_reserved_pieces(put, annex.protection, &mut body)).await?
+            }
             true => {
                 self.check_prospect(&put).await?;
                 store.put_in_pieces(put, annex.protection, &mut body).await?

@@ -63,6 +63,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let claimant = self.claimant_of_form(&form).await?;
         let (authenticated, policy) =
             self.inner.gate.authenticate_form(&form, claimant.as_ref())?;
+        let is_anonymous = authenticated.is_anonymous();
+        if !is_anonymous {
+            watch.authenticated();
+        }
         if let Some(traced) = flight.traced() {
             traced.is_signed_by(self.signer(access_key_of_form(&form), &authenticated));
         }
@@ -91,7 +95,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let mut occasion = Occasion::new(id, authenticated.identity(), arrival.peer);
         let authorized = self.authorize_form(authenticated, &headers, &tags, named, arrival);
         let authorized = authorized.await?;
-        self.throttle(flight)?;
+        self.throttle(flight, is_anonymous)?;
         self.learn_rules(&mut occasion, bucket).await?;
         self.check_acl(bucket, &headers).await?;
         let annex = self.annex_asked(bucket, &headers).await?;

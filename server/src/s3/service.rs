@@ -29,13 +29,13 @@ use super::tally::Flight;
 use super::target::Target;
 use super::token_service::browser::Step;
 use super::watch::Watch;
-use super::{Server, attributes, auth, console, date, origins, token_service};
+use super::{Server, attributes, auth, console, date, listing, origins, token_service};
 use crate::trace::secrets;
 
 /// S3's limit for names and values of headers together, in bytes.
 const HEADERS_BYTES_MAX: usize = 8 << 10;
-/// A key of the longest, percent-encoded, with a presigned query behind it.
-const URI_BYTES_MAX: usize = 8 << 10;
+/// Enough for a presigned listing with a session token, whose prefix and marker are longest keys, percent-encoded.
+const URI_BYTES_MAX: usize = 16 << 10;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(super) async fn respond<B: Body<Data = Bytes> + Unpin>(
@@ -45,6 +45,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         watch: &Rc<Watch<R>>,
     ) -> Answer<M, R> {
         let (mut parts, body) = request.into_parts();
+        if let Some(memory) = watch.memory() {
+            memory.release();
+        }
         // Audits, the region and origins go by what is stored.
         if self.inner.settings.are_unread() && Question::of(&parts.method, &parts.uri).is_none() {
             Box::pin(self.inner.settings.await_start()).await;
@@ -84,6 +87,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             tracing::error!(%method, path = uri.path(), request_id, "a request panicked");
             Err(Failure::new(Code::InternalError, "The request failed by a fault of the server."))
         });
+        let outcome = hold_response(outcome, watch, &method);
         // Who uploads from a pipe may have nothing to send for long, and is not kept waiting for a refusal.
         let is_urgent = outcome.is_err() && body.is_open() && !is_administration;
         if !body.ended && !expects_continue && !is_urgent {
@@ -232,6 +236,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let claimant = self.claimant(&head).await?;
         head.claimant = claimant.as_ref();
         let mut authenticated = self.inner.gate.authenticate(&head, arrival.now_ms)?;
+        let is_anonymous = authenticated.is_anonymous();
+        if !is_anonymous {
+            watch.authenticated();
+        }
         if let Some(traced) = body.flight.traced() {
             traced.is_signed_by(self.signer(head.access_key(), &authenticated));
         }
@@ -239,7 +247,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let listener = Signed::of(&head, arrival);
         let mut request = Request::new(method, target, headers, hoisted)?;
         body.flight.asks(request.operation.name(), request.target.bucket.as_deref());
-        self.throttle(body.flight)?;
+        self.throttle(body.flight, is_anonymous && !body.ended)?;
         let needs = Needs::of(&request)?;
         let mut occasion = Occasion::new(id, authenticated.identity(), arrival.peer);
         let mut admitted = self.admit(authenticated, &request, arrival).await?;
@@ -267,14 +275,19 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         ) {
             self.check_acl(request.bucket(), &request.headers).await?;
         }
+        watch.reserve(listing::memory_bytes(&request)).await?;
         let asker = authorized.asker();
         let outcome = self.perform(&request, authorized, body, watch).await;
         auth::hide_absence(&asker, &needs, outcome)
     }
 
-    pub(super) fn throttle(&self, flight: &Flight) -> Result<(), Failure> {
+    pub(super) fn throttle(
+        &self,
+        flight: &Flight,
+        is_anonymous_upload: bool,
+    ) -> Result<(), Failure> {
         if let Some(requests_max) = self.inner.requests_max.get() {
-            flight.holds(self.inner.throttle.ticket(requests_max)?);
+            flight.holds(self.inner.throttle.ticket(requests_max, is_anonymous_upload)?);
         }
         Ok(())
     }
@@ -300,7 +313,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let is_administration = self.is_administration(uri, headers);
         let takes_body = matches!(method, "PUT" | "POST");
         match takes_body && self.inner.gate.awaits_hash(&head, arrival.now_ms, is_administration)? {
-            true => body.spool(&self.inner.spool, &self.inner.runtime, watch).await.map(Some),
+            true => {
+                let spool = (&self.inner.spool, self.limited_client(arrival.peer));
+                body.spool(spool, &self.inner.runtime, watch).await.map(Some)
+            }
             false => Ok(None),
         }
     }
@@ -442,6 +458,20 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
         }
     }
+}
+
+/// Replaces what a request has reserved by the size of its response. Only a read is refused for lack of memory here: any
+/// other request has had its effect.
+fn hold_response<M: Mailbox, R: Runtime>(
+    outcome: Result<Answer<M, R>, Failure>,
+    watch: &Watch<R>,
+    method: &Method,
+) -> Result<Answer<M, R>, Failure> {
+    if let Some(memory) = watch.memory() {
+        let bytes = outcome.as_ref().map_or(0, |answer| answer.body().document_bytes());
+        memory.hold_response(bytes, method == Method::GET)?;
+    }
+    outcome
 }
 
 /// Fails unless a request says in one way which host it is for, and makes its header say that: a target

@@ -9,19 +9,21 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use basalt_engine::seam::Runtime;
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 
 use super::error::{Code, Failure};
+use crate::client_address::ClientAddress;
 
 /// What is written or read at a time, and so what a body has in memory.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
-const BODIES_MAX: u64 = 64;
+const BODIES_MAX: usize = 64;
+const BODIES_PER_CLIENT_MAX: usize = 48;
 const BYTES_MAX: u64 = 16 << 30;
 /// The same, where files are memory.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
@@ -35,7 +37,8 @@ pub struct Spool(Arc<Shared>);
 struct Shared {
     directory: PathBuf,
     bytes_max: u64,
-    bodies: AtomicU64,
+    /// The client of each body that waits.
+    bodies: Mutex<Vec<Option<ClientAddress>>>,
     bytes: AtomicU64,
     failures: AtomicU64,
 }
@@ -56,20 +59,38 @@ impl Spool {
         Self(Arc::new(Shared {
             directory,
             bytes_max,
-            bodies: 0.into(),
+            bodies: Mutex::default(),
             bytes: 0.into(),
             failures: 0.into(),
         }))
     }
 
-    pub(super) async fn begin<R: Runtime>(&self, runtime: &R) -> Result<Spooled<R>, Failure> {
-        take(&self.0.bodies, 1, BODIES_MAX).map_err(|error| self.refusal(&error))?;
-        let room = Room { spool: self.clone(), bytes: 0 };
+    /// `client` is `None` for a trusted proxy, which may take all places.
+    pub(super) async fn begin<R: Runtime>(
+        &self,
+        client: Option<ClientAddress>,
+        runtime: &R,
+    ) -> Result<Spooled<R>, Failure> {
+        let room = self.room_for(client).map_err(|error| self.refusal(&error))?;
         let made = runtime.aside(move || {
             Ok(Kept { file: tempfile::tempfile_in(&room.spool.0.directory)?, room })
         });
         let kept = made.await.flatten().map_err(|error| self.refusal(&error))?;
         Ok(Spooled { runtime: runtime.clone(), spool: self.clone(), kept: Some(kept) })
+    }
+
+    fn room_for(&self, client: Option<ClientAddress>) -> io::Result<Room> {
+        let mut bodies = self.bodies();
+        let of_client = bodies.iter().filter(|other| client.is_some() && **other == client).count();
+        if bodies.len() >= BODIES_MAX || of_client >= BODIES_PER_CLIENT_MAX {
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        bodies.push(client);
+        Ok(Room { spool: self.clone(), client, bytes: 0 })
+    }
+
+    fn bodies(&self) -> MutexGuard<'_, Vec<Option<ClientAddress>>> {
+        self.0.bodies.lock().expect("no code panics while it holds the lock")
     }
 
     fn refusal(&self, error: &io::Error) -> Failure {
@@ -105,13 +126,16 @@ fn take(taken: &AtomicU64, more: u64, limit: u64) -> io::Result<()> {
 /// What one body has taken; given back when dropped.
 struct Room {
     spool: Spool,
+    client: Option<ClientAddress>,
     bytes: u64,
 }
 
 impl Drop for Room {
     fn drop(&mut self) {
         self.spool.0.bytes.fetch_sub(self.bytes, Relaxed);
-        self.spool.0.bodies.fetch_sub(1, Relaxed);
+        let mut bodies = self.spool.bodies();
+        let place = bodies.iter().position(|client| *client == self.client);
+        bodies.swap_remove(place.expect("the body was counted"));
     }
 }
 

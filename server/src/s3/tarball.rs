@@ -13,9 +13,6 @@ mod s2;
 mod unpacked;
 mod writers;
 
-use std::cell::Cell;
-use std::rc::Rc;
-
 use basalt_engine::record::Annex;
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -47,15 +44,8 @@ const ASKING: [&str; 2] = ["x-amz-meta-snowball-auto-extract", "x-amz-snowball-a
 const OPTIONS: [&str; 2] = ["x-amz-meta-snowball-", "x-amz-meta-minio-snowball-"];
 /// Up to this size a file is taken into memory, and written beside others.
 const SMALL_BYTES_MAX: u64 = 128 << 10;
-/// So many are unpacked on one core at once: each may take some 15 MiB.
-const AT_ONCE_MAX: usize = 16;
-
-/// The tarballs that one core unpacks. Clones count the same.
-#[derive(Clone, Default)]
-pub(super) struct Unpacking(Rc<Cell<usize>>);
-
-/// One of them; counted until it is dropped.
-struct Place(Unpacking);
+/// Small files that are being written, and the entry that is being read.
+const ENTRIES_BYTES: u64 = (writers::AT_ONCE_MAX as u64 + 2) * SMALL_BYTES_MAX;
 
 /// What holds for every object of a tarball.
 struct Plan<'a> {
@@ -68,7 +58,8 @@ struct Plan<'a> {
     /// Metadata, storage class and protection, but where an entry says otherwise.
     headers: HeaderMap,
     tags: Tags,
-    annex: Annex,
+    /// A failure tells something about the bucket, so it is reported only to a sender who may write an entry.
+    annex: Result<Annex, Failure>,
 }
 
 /// Whether a PUT with these headers is of a tarball that is to be unpacked.
@@ -78,24 +69,6 @@ pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
 
 fn is_true(headers: &HeaderMap, name: &str) -> bool {
     headers.get(name).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
-}
-
-impl Unpacking {
-    fn begin(&self) -> Result<Place, Failure> {
-        if self.0.get() >= AT_ONCE_MAX {
-            let text = "Too many tarballs are being unpacked; try again later.";
-            return Err(Failure::new(Code::SlowDown, text));
-        }
-        self.0.set(self.0.get() + 1);
-        Ok(Place(self.clone()))
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        let Unpacking(count) = &self.0;
-        count.set(count.get() - 1);
-    }
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
@@ -108,15 +81,21 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<Answer<M, R>, Failure> {
         let Admitted { asker, payload } = admitted;
         asker.check_hope()?;
-        let annex = self.annex_asked(request.bucket(), &request.headers).await?;
         self.store_to_write(&request.headers)?;
-        let plan = Plan::of(request, annex)?;
-        self.check_acl(plan.bucket, &request.headers).await?;
+        let annex = async {
+            let annex = self.annex_asked(request.bucket(), &request.headers).await?;
+            self.check_acl(request.bucket(), &request.headers).await.map(|()| annex)
+        };
+        let plan = Plan::of(request, annex.await)?;
+        if asker.is_root() {
+            plan.annex()?;
+        }
         let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
         checked_size(&expected)?;
-        let _place = self.inner.unpacking.begin()?;
         let body = RequestBody::new(body, watch, expected);
-        let mut entries = Entries::new(Unpacked::new(body, self.inner.runtime.clone()));
+        let mut unpacked = Unpacked::new(body, self.inner.runtime.clone());
+        watch.reserve(ENTRIES_BYTES + unpacked.decoder_bytes().await?).await?;
+        let mut entries = Entries::new(unpacked);
         self.write_entries(&asker, &plan, &mut entries).await?;
         let (md5, checksums) = entries.finish()?;
         let mut etag = String::new();
@@ -152,6 +131,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                     }
                 };
                 is_any_allowed = true;
+                plan.annex()?;
                 let key = put.key.clone();
                 writers.make_room(&key).await;
                 if put.size <= SMALL_BYTES_MAX {
@@ -179,7 +159,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Some(denial) => Err(denial),
             None => {
                 let target = (plan.bucket, &plan.request.key()[..]);
-                self.check_write(asker, target, &plan.headers, &plan.tags).await
+                self.check_write(asker, target, &plan.headers, &plan.tags).await?;
+                plan.annex().map(drop)
             }
         }
     }
@@ -195,7 +176,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let metadata =
             if self.is_wanted(occasion, what) { put.metadata.clone() } else { Vec::new() };
         let store = self.store_to_write(headers).expect("that was checked at the beginning");
-        let written = store.put_annexed(put, plan.annex.clone(), content).await?;
+        let annex = plan.annex().expect("that was checked before the first entry").clone();
+        let written = store.put_annexed(put, annex, content).await?;
         self.announce_of((occasion, headers), what, || Version::written(&written, metadata));
         Ok(())
     }
@@ -227,7 +209,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 }
 
 impl<'a> Plan<'a> {
-    fn of(request: &'a Request, annex: Annex) -> Result<Self, Failure> {
+    fn of(request: &'a Request, annex: Result<Annex, Failure>) -> Result<Self, Failure> {
         let headers = &request.headers;
         if attributes::write_condition(headers)? != Condition::None {
             return Err(Failure::not_implemented(
@@ -268,6 +250,10 @@ impl<'a> Plan<'a> {
             tags: tagging::of_headers(headers)?,
             annex,
         })
+    }
+
+    fn annex(&self) -> Result<&Annex, Failure> {
+        self.annex.as_ref().map_err(Failure::clone)
     }
 
     /// The key of an entry's object; `None` where it is the folder that holds all others.

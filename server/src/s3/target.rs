@@ -91,7 +91,8 @@ impl Query {
             }
             parameters.push(Parameter { name, value });
             if parameters.len() > PARAMETERS_MAX {
-                return Err(malformed("query"));
+                let text = format!("The query has more than {PARAMETERS_MAX} parameters.");
+                return Err(Failure::new(Code::InvalidUri, text));
             }
         }
         Ok(Self { parameters })

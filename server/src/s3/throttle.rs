@@ -1,7 +1,8 @@
 //! Holds a node to its share of `api requests_max`. A request beyond that is refused at once, as by MinIO.
 //!
 //! Cores share one counter, which none touches while there is no limit. A request counts from when its signature was
-//! verified, if it has one in its head, until its answer was handed over.
+//! verified, if it has one in its head, until its answer was handed over. Anonymous requests with a body get half of
+//! the share, because their senders decide how long they last.
 
 use std::num::NonZero;
 use std::sync::Arc;
@@ -20,25 +21,45 @@ const REMAINING: HeaderName = HeaderName::from_static("x-ratelimit-remaining");
 pub struct Throttle {
     nodes: usize,
     serving: Arc<AtomicUsize>,
+    anonymous_uploads: Arc<AtomicUsize>,
 }
 
 /// A request counts for as long as it has this.
-pub(super) struct Ticket(Arc<AtomicUsize>);
+pub(super) struct Ticket {
+    _serving: Counted,
+    _anonymous_upload: Option<Counted>,
+}
+
+struct Counted(Arc<AtomicUsize>);
 
 impl Throttle {
     /// Of one of so many nodes.
     pub fn new(nodes: usize) -> Self {
-        Self { nodes, serving: Arc::default() }
+        Self { nodes, serving: Arc::default(), anonymous_uploads: Arc::default() }
     }
 
     /// `requests_max` is of all nodes together.
-    pub(super) fn ticket(&self, requests_max: NonZero<usize>) -> Result<Ticket, Failure> {
+    pub(super) fn ticket(
+        &self,
+        requests_max: NonZero<usize>,
+        is_anonymous_upload: bool,
+    ) -> Result<Ticket, Failure> {
         let share = (requests_max.get() / self.nodes).max(1);
-        let one_more = |serving| (serving < share).then_some(serving + 1);
-        if self.serving.fetch_update(Relaxed, Relaxed, one_more).is_ok() {
-            return Ok(Ticket(Arc::clone(&self.serving)));
-        }
-        let reason = format!("This node is at its share of api requests_max, which is {share}.");
+        let anonymous_upload = match is_anonymous_upload {
+            true => Counted::below(share.div_ceil(2), &self.anonymous_uploads).map(Some),
+            false => Some(None),
+        };
+        let reason = match anonymous_upload {
+            Some(upload) => match Counted::below(share, &self.serving) {
+                Some(serving) => {
+                    return Ok(Ticket { _serving: serving, _anonymous_upload: upload });
+                }
+                None => format!("This node is at its share of api requests_max, which is {share}."),
+            },
+            None => format!(
+                "Anonymous uploads may take half of this node's share of api requests_max, which is {share}."
+            ),
+        };
         let mut failure =
             Failure::told(Code::TooManyRequests, "Please reduce your request rate", reason);
         failure.headers.extend([(LIMIT, share.into()), (REMAINING, 0.into())]);
@@ -46,7 +67,14 @@ impl Throttle {
     }
 }
 
-impl Drop for Ticket {
+impl Counted {
+    fn below(limit: usize, count: &Arc<AtomicUsize>) -> Option<Self> {
+        let one_more = |count| (count < limit).then_some(count + 1);
+        count.fetch_update(Relaxed, Relaxed, one_more).ok().map(|_| Self(Arc::clone(count)))
+    }
+}
+
+impl Drop for Counted {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
@@ -64,7 +92,7 @@ mod tests {
     fn cores_have_the_share_of_their_node_together() {
         for (requests_max, share) in [(13, 3), (1, 1)] {
             let cores = vec![Throttle::new(4); 2];
-            let ticket = |core: &Throttle| core.ticket(NonZero::new(requests_max)?).ok();
+            let ticket = |core: &Throttle| core.ticket(NonZero::new(requests_max)?, false).ok();
             let held: Vec<Ticket> = cores.iter().cycle().take(20).filter_map(ticket).collect();
             assert_eq!(held.len(), share);
         }
@@ -80,7 +108,7 @@ mod tests {
         let session = world.send_to_console(&of_page("/api/session"), shown.as_bytes());
         let cookie = session.header("set-cookie").split(';').next().expect("a cookie");
         world.adjust(&[("MINIO_API_REQUESTS_MAX", "1")]);
-        let ticket = world.server().inner.throttle.ticket(NonZero::<usize>::MIN);
+        let ticket = world.server().inner.throttle.ticket(NonZero::<usize>::MIN, false);
         let wanted = br#"wanted={"bucket":"bucket","prefix":"","names":["a"]}"#;
         let pipe = world.begin_at_console(&of_page("/api/archive").with("cookie", cookie), wanted);
         let has_arrived = || {

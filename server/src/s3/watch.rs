@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Moment, Runtime};
 
+use super::error::Failure;
+use super::request_memory::Account;
 use crate::object::error::SourceError;
 
 /// The shortest time between two looks at the deadlines.
@@ -74,6 +76,8 @@ pub(super) enum Verdict {
 pub(super) struct Watch<R> {
     runtime: R,
     patience: Patience,
+    /// `None` on a connection whose requests are not served.
+    memory: Option<Account>,
     idle_since: Cell<Option<Moment>>,
     head_since: Cell<Option<Moment>>,
     body_since: Cell<Option<Moment>>,
@@ -99,6 +103,7 @@ impl<R: Runtime> Watch<R> {
         let idle_since = Cell::new(Some(runtime.now()));
         Self {
             patience,
+            memory: None,
             idle_since,
             head_since: Cell::new(None),
             body_since: Cell::new(None),
@@ -113,6 +118,37 @@ impl<R: Runtime> Watch<R> {
             body_waker: Cell::new(None),
             body_timed_out: Cell::new(false),
             runtime,
+        }
+    }
+
+    /// The connection's requests count against `memory`.
+    pub(super) fn with_memory(self, memory: Account) -> Self {
+        Self { memory: Some(memory), ..self }
+    }
+
+    /// Waits until the current request may hold `bytes` in total.
+    pub(super) async fn reserve(&self, bytes: u64) -> Result<(), Failure> {
+        match &self.memory {
+            Some(memory) => memory.reserve(bytes, &self.runtime).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The current request has a valid signature.
+    pub(super) fn authenticated(&self) {
+        if let Some(memory) = &self.memory {
+            memory.authenticate();
+        }
+    }
+
+    pub(super) fn memory(&self) -> Option<&Account> {
+        self.memory.as_ref()
+    }
+
+    /// All that was written has left the process.
+    pub(super) fn flushed(&self) {
+        if let (Some(memory), Some(_)) = (&self.memory, self.idle_since.get()) {
+            memory.release();
         }
     }
 

@@ -12,7 +12,7 @@ use crate::identity::{Address, Membership, SECRET_CHARACTERS, random_text};
 const SITES_MAX: usize = 16;
 
 /// What a deployment says of itself before it is joined.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Introduction {
     pub deployment: String,
     pub region: String,
@@ -108,4 +108,23 @@ pub fn invitations(
         }
     }
     Ok(invitations)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn up_to_sixteen_sites_are_joined() {
+        let site = |number: usize| {
+            let address = Address { name: format!("site{number}"), ..Address::default() };
+            (address, Introduction { deployment: number.to_string(), ..Introduction::default() })
+        };
+        let join = |count| {
+            let all: Vec<_> = (0..count).map(site).collect();
+            invitations(&all, "0", 0, || 7).map(|invitations| invitations.len())
+        };
+        assert_eq!(join(16), Ok(16));
+        assert_eq!(join(17), Err("name 2 to 16 sites".to_owned()));
+    }
 }

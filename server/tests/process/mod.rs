@@ -37,7 +37,7 @@ pub(crate) fn refusal(
 }
 
 /// A server that is killed when the test ends before it is stopped.
-pub(crate) struct Running(Child);
+pub(crate) struct Running(pub(crate) Child);
 
 impl Running {
     pub(crate) fn begin(

@@ -57,7 +57,7 @@ async fn find<M: Mailbox, R: Runtime>(
     let unanswered = |error| Refusal::because(Reason::DirectoryUnanswered, error);
     match found.map_err(unanswered)? {
         Some(dn) if dn.len() > DN_BYTES_MAX => {
-            let what = "the distinguished name is too long";
+            let what = format!("a distinguished name has up to {DN_BYTES_MAX} bytes");
             Err(Refusal::because(Reason::InvalidArgument, what).into())
         }
         found => Ok(found.map(|dn| Holder::Entry { dn, is_group })),

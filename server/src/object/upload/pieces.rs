@@ -22,7 +22,8 @@ use crate::object::error::{Result, SourceError};
 use crate::object::payload::stage::Whole;
 use crate::object::store::Store;
 
-const PIECE_BYTES: usize = 8 << 20;
+/// What a body of unknown length holds in memory.
+pub const PIECE_BYTES: usize = 8 << 20;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// As [`Self::put`], of a body that may have up to `put.size` bytes.
@@ -35,6 +36,17 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.put_in_pieces_of(PIECE_BYTES, put, protection, body).await
     }
 
+    /// As [`Self::put_in_pieces`], for a caller that has reserved [`PIECE_BYTES`] elsewhere. It takes none of the room that
+    /// other such bodies wait for.
+    pub async fn put_in_reserved_pieces(
+        &self,
+        put: Put,
+        protection: Protection,
+        body: &mut impl Source,
+    ) -> Result<Written> {
+        self.write_pieces(Pieces::of(PIECE_BYTES, put.size, body), put, protection).await
+    }
+
     async fn put_in_pieces_of(
         &self,
         piece_bytes: usize,
@@ -45,12 +57,25 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let mut pieces = Pieces::of(piece_bytes, put.size, body);
         pieces.wait().await?;
         let _room = self.gathering().admit(piece_bytes as u64, self.runtime()).await?;
+        self.write_pieces(pieces, put, protection).await
+    }
+
+    async fn write_pieces(
+        &self,
+        mut pieces: Pieces<'_, impl Source>,
+        put: Put,
+        protection: Protection,
+    ) -> Result<Written> {
         let mut piece = pieces.next().await?;
         if pieces.has_ended {
             let put = Put { size: pieces.taken, ..put };
             let annex = Annex { protection, ..Annex::default() };
             return self
-                .put_annexed(put, annex, &mut Gathered { bytes: Whole::new(piece), body })
+                .put_annexed(
+                    put,
+                    annex,
+                    &mut Gathered { bytes: Whole::new(piece), body: pieces.body },
+                )
                 .await;
         }
 

@@ -1,8 +1,11 @@
 //! Bodies of calls: read, opened and sealed as their form says.
 
+use std::sync::Arc;
+
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
+use futures_channel::oneshot;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
 use http_body::Body;
@@ -35,7 +38,9 @@ pub(super) struct Sent<'a, B, R: Runtime> {
 impl<B: Body<Data = Bytes> + Unpin, R: Runtime> Sent<'_, B, R> {
     async fn read(self, bytes_max: usize) -> Result<Bytes, Failure> {
         let expected = Expected::new(self.payload, self.headers, Checksums::BODY)?;
-        let long = || Refusal::from(Reason::BodyTooLong).into();
+        let long = || {
+            Refusal::because(Reason::BodyTooLong, format!("{bytes_max} bytes are allowed")).into()
+        };
         let body = RequestBody::new(self.body, self.watch, expected);
         body.document_within(bytes_max, long).await
     }
@@ -56,10 +61,25 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Form::Sealed => {
                 let (secret, body) = (secret.clone(), sent.read(BODY_BYTES_MAX).await?.into());
                 let work = move || sealed::unseal(secret.reveal(), body);
-                let unsealed = self.inner.runtime.aside(work).await.map_err(Error::Aside)?;
+                let unsealed = self.derive_key(work).await?;
                 unsealed.map_err(|error| Refusal::because(Reason::BodyUnreadable, error).into())
             }
         }
+    }
+
+    /// Runs `work` on another thread, for one request of this core at a time. A client that disconnects cannot stop the
+    /// thread, so the turn ends with the work and not with the request.
+    async fn derive_key<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let turn = Arc::clone(&self.inner.key_derivation).lock_owned().await;
+        let (runtime, (finish, finished)) = (self.inner.runtime.clone(), oneshot::channel());
+        self.inner.runtime.spawn(async move {
+            drop(finish.send(runtime.aside(work).await));
+            drop(turn);
+        });
+        finished.await.map_err(std::io::Error::other).flatten().map_err(Error::Aside)
     }
 
     /// The answer that holds a document in this form.
@@ -80,7 +100,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Form::Sealed => {
                 let secret = secret.clone();
                 let work = move || sealed::seal(secret.reveal(), &document);
-                answer::json(self.inner.runtime.aside(work).await.map_err(Error::Aside)?)
+                answer::json(self.derive_key(work).await?)
             }
         })
     }

@@ -13,6 +13,13 @@ use crate::s3::form::Form;
 
 pub(super) const TOKEN: &str = "x-amz-security-token";
 
+/// The secret of an access key, and whose key it is.
+pub(in crate::s3) struct Credential {
+    pub(in crate::s3) user: String,
+    pub(in crate::s3) secret: Secret,
+    pub(in crate::s3) expires_ms: Option<u64>,
+}
+
 /// What a request says of itself. Where it is malformed, authentication will say so.
 #[derive(Debug, PartialEq, Eq)]
 struct Named<'a> {
@@ -44,15 +51,20 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.look_up(Some(Named { access_key, token: None })).await
     }
 
-    /// The secret that a signature by this access key and session token would be verified with, and when it ends.
+    /// What a signature by this access key and session token would be verified with.
     pub(in crate::s3) async fn secret_of(
         &self,
         (access_key, token): (&str, Option<&str>),
-    ) -> Result<Option<(Secret, Option<u64>)>, Failure> {
+    ) -> Result<Option<Credential>, Failure> {
         let claimant = self.look_up(Some(Named { access_key, token })).await?;
         let expires_ms = claimant.as_ref().and_then(|one| one.subject.expires_ms);
         let found = self.inner.gate.users.find(access_key, claimant.as_ref(), token.is_some());
-        Ok(found.ok().map(|(_, secret)| (Secret::new(secret), expires_ms)))
+        let user = claimant.as_ref().map_or(access_key, |one| &one.subject.name).to_owned();
+        Ok(found.ok().map(|(_, secret)| Credential {
+            user,
+            secret: Secret::new(secret),
+            expires_ms,
+        }))
     }
 
     async fn look_up(&self, named: Option<Named<'_>>) -> Result<Option<Claimant>, Failure> {

@@ -142,7 +142,9 @@ impl Asker {
 
     /// Fails where there is no policy at all that could allow anything: no body is read for those.
     pub(in crate::s3) fn check_hope(&self) -> Result<(), Failure> {
-        let has_policy = !self.own().is_empty() || self.policies.values().any(Option::is_some);
+        let mut of_buckets = self.policies.values().flatten();
+        let has_policy = !self.own().is_empty()
+            || of_buckets.any(|policy| policy.allows_anything_to(&self.caller));
         if self.has_all_rights() || has_policy {
             return Ok(());
         }
@@ -313,7 +315,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             let named = named.filter(|_| request.operation != Operation::CreateBucket);
             let origin = request.origin.as_ref().map(|origin| origin.bucket());
             for bucket in named.into_iter().chain(origin) {
-                self.add_policy(&mut asker, bucket).await?;
+                self.add_policy_if_any(&mut asker, bucket).await?;
             }
         }
         Ok(Admitted { asker, payload: authenticated.payload })
@@ -334,7 +336,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             facts::add_headers(&mut asker.facts, headers)?;
             facts::add_tags(&mut asker.facts, tags);
             asker.add_protection(Asked::of(headers)?, arrival.now_ms);
-            self.add_policy(&mut asker, bucket).await?;
+            self.add_policy_if_any(&mut asker, bucket).await?;
         }
         let needs = super::need::putting(bucket, key, !tags.is_empty(), headers);
         self.authorize(Admitted { asker, payload: authenticated.payload }, &needs).await
@@ -435,6 +437,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(Access { reads, writes })
     }
 
+    /// A bucket that does not exist is decided about like one without a policy. Only a request that is allowed finds out.
+    async fn add_policy_if_any(&self, asker: &mut Asker, bucket: &str) -> Result<(), Failure> {
+        match self.add_policy(asker, bucket).await {
+            Err(failure) if failure.code == Code::NoSuchBucket => Ok(()),
+            outcome => outcome,
+        }
+    }
+
     async fn add_policy(&self, asker: &mut Asker, bucket: &str) -> Result<(), Failure> {
         if asker.policies.contains_key(bucket) {
             return Ok(());
@@ -457,6 +467,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let version = need.version.as_deref().map(parse_name).transpose()?;
         match self.store().head(bucket, &Bytes::copy_from_slice(key.as_bytes()), version).await {
             Ok(info) => Ok(info.tags),
+            Err(Error::NoSuchBucket) => Ok(Tags::new()),
             Err(error) if is_absence(&error) => Ok(Tags::new()),
             Err(error) => Err(error.into()),
         }

@@ -112,7 +112,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 return Ok(Some(Attributes { class, tags, protection, envelope }));
             }
             Err(Error::NoSuchUpload) if request.operation == Operation::CompleteUpload => {}
-            Err(Error::NoSuchUpload) => return Ok(None),
+            Err(Error::NoSuchUpload | Error::NoSuchBucket) => return Ok(None),
             Err(error) => return Err(error),
         }
         match self.store().head(bucket, key, None).await {

@@ -88,7 +88,7 @@ fn a_changed_policy_binds_at_once_and_goes_with_its_bucket() {
     set(&world, "bucket", &[allow("s3:*")]);
     assert_eq!(world.ask("DELETE", "/bucket/key", &[], b"").status, 204);
     assert_eq!(world.ask("DELETE", "/bucket", &[], b"").status, 204);
-    refused(&get(), 404, "NoSuchBucket");
+    denied(&get());
     assert_eq!(world.ask("PUT", "/bucket", &[], b"").status, 200);
     put(&world, "/bucket/key");
     denied(&get());

@@ -206,7 +206,7 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
                 b"<NotificationConfiguration><TopicConfiguration/></NotificationConfiguration>";
             world.ask("PUT", "/bucket?notification", &[], text)
         }
-        Code::UriTooLong => get(&format!("/bucket?prefix={}", "p".repeat(9 << 10))),
+        Code::UriTooLong => get(&format!("/bucket?prefix={}", "p".repeat(17 << 10))),
         // A fault of the server; two that race for a bucket; a drive that is full; a bucket that is nothing to who
         // asks; told in JSON, or as the service of temporary credentials tells it.
         Code::InternalError

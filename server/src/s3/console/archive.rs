@@ -78,7 +78,8 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
     ) -> Result<Reply, Failure> {
         let permit = self.console.archives.take()?;
         let form = self.read(body, FORM_BYTES_MAX).await?;
-        let wanted = Wanted::of(&form).ok_or_else(|| unclear("list of keys"))?;
+        let wanted =
+            Wanted::of(&form).ok_or_else(|| unclear(&format!("list of up to {KEYS_MAX} keys")))?;
         let name = self.query.filled("name").unwrap_or("objects.zip").to_owned();
         let unsent = Unsent::default();
         let archive = Archive {

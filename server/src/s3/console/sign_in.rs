@@ -53,18 +53,33 @@ pub(super) struct Standing {
 impl<M: Mailbox, R: Runtime> Visit<M, R> {
     /// `None`: there is no session, or it has ended.
     pub(super) async fn visitor(&self, page: &PageToken) -> Result<Option<Visitor>, Failure> {
+        let Some((visitor, user)) = self.verified(page).await? else { return Ok(None) };
+        let has_ended = self.is_revoked(&visitor.session).await?
+            || self.server.is_signed_out(&user, page, &visitor.session).await?;
+        Ok((!has_ended).then_some(visitor))
+    }
+
+    /// Ends the session on the server and in the browser.
+    pub(super) async fn sign_out(&self, page: &PageToken) -> Result<Reply, Failure> {
+        if let Some((visitor, user)) = self.verified(page).await? {
+            self.server.sign_out(&user, page, &visitor.session).await;
+        }
+        Ok(self.keep(page, ""))
+    }
+
+    /// The visitor whose cookie is signed and has not expired, and the user whose key has signed it.
+    async fn verified(&self, page: &PageToken) -> Result<Option<(Visitor, String)>, Failure> {
         let lines = self.head.headers.get_all(COOKIE).iter();
         let cookies: Vec<_> = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
         let Some(claimed) = Claimed::among(&cookies.join(";"), page) else { return Ok(None) };
         let found = self.server.secret_of(claimed.names()).await?;
-        let visitor = found.and_then(|(secret, expires_ms)| {
-            let session = claimed.verify(page, &secret, self.arrival.now_ms)?;
-            Some(Visitor { session, secret, expires_ms })
-        });
-        match visitor {
-            Some(visitor) if !self.is_revoked(&visitor.session).await? => Ok(Some(visitor)),
-            _ => Ok(None),
-        }
+        Ok(found.and_then(|found| {
+            let session = claimed.verify(page, &found.secret, self.arrival.now_ms)?;
+            Some((
+                Visitor { session, secret: found.secret, expires_ms: found.expires_ms },
+                found.user,
+            ))
+        }))
     }
 
     /// Whether the tokens of its user were revoked since it began, or the user was made anew.
@@ -159,15 +174,17 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         Ok(self.keep(page, &session.signed(page, &secret)))
     }
 
-    /// The directory is never shown what was meant as the secret of an access key that is in use.
+    /// The directory is never shown what was meant as a user's secret. A further access key does not hide a person of the
+    /// directory with the same name, because any user can choose the name of such a key.
     async fn by_secret(&self, name: &str, shown: Secret) -> Result<Visitor, Failure> {
         let wrong = || Failure::new(Code::AccessDenied, "The name or the secret is wrong.");
         match self.server.secret_of((name, None)).await? {
-            Some((secret, expires_ms)) if secret == shown => {
-                Ok(Visitor { session: self.begin(name.to_owned(), None), secret, expires_ms })
+            Some(found) if found.secret == shown => {
+                let session = self.begin(name.to_owned(), None);
+                Ok(Visitor { session, secret: found.secret, expires_ms: found.expires_ms })
             }
-            Some(_) => Err(wrong()),
-            None => {
+            Some(found) if found.user == name => Err(wrong()),
+            Some(_) | None => {
                 let shown = (name, shown.reveal());
                 let made = self.server.let_in_to_console(shown, LASTS_SECONDS, self.arrival);
                 made.await?.map(|made| self.guest(made)).ok_or_else(wrong)
@@ -222,7 +239,7 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
     }
 
     /// Has the browser keep this cookie, or none where it is empty.
-    pub(super) fn keep(&self, page: &PageToken, value: &str) -> Reply {
+    fn keep(&self, page: &PageToken, value: &str) -> Reply {
         let is_secure = self.server.origin_asked(&self.head.headers).starts_with("https:");
         let mut reply = reply::json(&json!({}));
         for cookie in page.cookies(value, is_secure) {

@@ -73,7 +73,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         self.store().require_all_upgraded("listening for events").await?;
         if Rc::strong_count(&self.inner.events.listening) > LISTENERS_MAX {
-            let text = "Too many clients listen for events; use fewer, or a webhook.";
+            let text =
+                format!("A core serves {LISTENERS_MAX} event listeners; use fewer, or a webhook.");
             return Err(Failure::new(Code::SlowDown, text));
         }
         let (server, seen, _counted) =

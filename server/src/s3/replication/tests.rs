@@ -210,6 +210,29 @@ fn targets_are_for_administrators_and_their_secrets_for_nobody() {
 }
 
 #[test]
+fn rules_and_targets_have_limits() {
+    use crate::s3::limit_tests::{check, check_call};
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    let one = rule(here, 1, "");
+    check("replication rules", 1000, 200, |count| {
+        let numbered = |number| one.replace("<Priority>1<", &format!("<Priority>{number}<"));
+        set_rules(here, &(0..count).map(numbered).collect::<String>())
+    });
+    check("ID of a replication rule", 255, 200, |count| {
+        set_rules(here, &one.replace("<Rule>", &format!("<Rule><ID>{}</ID>", "é".repeat(count))))
+    });
+    let add_target = |number: usize| {
+        let bucket = format!("bucket{number}");
+        there.ask("PUT", &format!("/{bucket}"), &[], b"");
+        there.ask("PUT", &format!("/{bucket}?versioning"), &[], ENABLED);
+        set_target(here, 1, &json!({ "targetbucket": bucket }))
+    };
+    (2..16).for_each(|number| add_target(number).is_done());
+    check_call("replication targets of a bucket", 16, add_target);
+}
+
+#[test]
 fn the_secret_of_a_target_outlasts_the_credentials_that_it_was_sealed_under() {
     let sites = Sites::new(2);
     replicate(&sites.worlds[0], 1, "");

@@ -394,7 +394,7 @@ fn heads_beyond_s3s_limits_are_refused_in_its_words() {
     let long = "v".repeat(9 << 10);
     let answer = world.ask("PUT", "/bucket/key", &[("cache-control", &long)], b"x");
     refused(&answer, 400, "RequestHeaderSectionTooLarge");
-    let answer = world.ask("GET", &format!("/bucket/key?response-expires={long}"), &[], b"");
+    let answer = world.ask("GET", &format!("/bucket/key?response-expires={long}{long}"), &[], b"");
     refused(&answer, 414, "URITooLong");
     let answer = world.ask("PUT", "/bucket/key", &[("x-amz-meta-a", &long[..2048])], b"x");
     refused(&answer, 400, "MetadataTooLarge");

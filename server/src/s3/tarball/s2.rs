@@ -9,7 +9,7 @@ use crate::object::{Algorithm, Hasher};
 /// The chunk that every stream begins with, but for the name of the format in it.
 pub(super) const MAGIC: &[u8] = &[IDENTIFIER, 6, 0, 0];
 const HEAD_BYTES: usize = 4;
-const BLOCK_BYTES_MAX: usize = 4 << 20;
+pub(super) const BLOCK_BYTES_MAX: usize = 4 << 20;
 /// A block that could not be made smaller, with its checksum and its length.
 const CHUNK_BYTES_MAX: usize = BLOCK_BYTES_MAX + BLOCK_BYTES_MAX / 64;
 const SUM_BYTES: usize = 4;

@@ -60,6 +60,18 @@ impl<S: Source, C: Clock> Unpacked<S, C> {
         }
     }
 
+    /// Waits for the first bytes, and tells the most memory that their format takes to unpack. Called before [`Self::next`].
+    pub(super) async fn decoder_bytes(&mut self) -> Result<u64, SourceError> {
+        let format = self.begin().await?;
+        Ok(match self.format.insert(format) {
+            Format::Plain => 0,
+            Format::Gzip(_) => 256 << 10,
+            Format::Zstd(_) => (1 << ZSTD_WINDOW_LOG_MAX) + (1 << 20),
+            // A packed block, the block that it unpacks to, and the one before.
+            Format::S2(_) => 3 * s2::BLOCK_BYTES_MAX as u64,
+        })
+    }
+
     /// The next bytes, never empty; `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
         let mut format = match self.format.take() {

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::s3::error::Failure;
 
-const AT_ONCE_MAX: usize = 16;
+pub(super) const AT_ONCE_MAX: usize = 16;
 
 pub(super) struct Writers<'a> {
     writing: FuturesUnordered<LocalBoxFuture<'a, (Bytes, Result<(), Failure>)>>,

@@ -126,6 +126,7 @@ impl World {
             public_url: PublicUrl::default(),
             host_id: "host".to_owned(),
             patience: Patience::default(),
+            request_bytes: 64 << 20,
             spool: Spool::default(),
             throttle: Throttle::new(1),
             domains: Domains::parse("s3.test").expect("a domain"),

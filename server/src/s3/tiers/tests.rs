@@ -92,6 +92,15 @@ fn pass(world: &World) {
 }
 
 #[test]
+fn names_and_prefixes_of_tiers_have_limits() {
+    use crate::s3::limit_tests::check_call;
+    check_call("name of a tier", 64, |bytes| add(&with_other().0, ("Name", &"A".repeat(bytes))));
+    check_call("prefix of a tier", 512, |bytes| {
+        add(&with_other().0, ("Prefix", &("a".repeat(bytes - 1) + "/")))
+    });
+}
+
+#[test]
 fn a_tier_is_added_only_if_it_works_and_tells_no_secret() {
     let (world, other) = with_other();
     for (change, status, code) in [

@@ -1,8 +1,9 @@
 //! What each operation needs, over HTTP.
 
 use super::{ALL, SOURCE, Signer, TAGS, allow, denied, deny, put, set, statement};
-use crate::s3::testing::ALICE;
-use crate::s3::testing::world::{Response, World, world};
+use crate::s3::tarball::tests::tar;
+use crate::s3::testing::world::{Asked, Response, World, crc32, refused, world};
+use crate::s3::testing::{ALICE, CAROL};
 
 /// Every operation, with the actions that it needs and a request for it.
 struct Case {
@@ -168,6 +169,66 @@ fn every_operation_needs_its_own_actions_and_no_other() {
             assert_eq!(world.ask("HEAD", "/bucket/key", &[], b"").status, 200);
         }
     }
+}
+
+#[test]
+fn whoever_has_no_rights_gets_the_same_answer_for_a_bucket_that_does_not_exist() {
+    const DELETION: &[u8] = b"<Delete><Object><Key>key</Key></Object></Delete>";
+    const RETENTION: &[u8] = b"<Retention></Retention>";
+    const HOLD: &[u8] = b"<LegalHold><Status>ON</Status></LegalHold>";
+    let world = world();
+    put(&world, "/bucket/key");
+    world.adjust(&[
+        ("MINIO_NOTIFY_WEBHOOK_ENABLE_A", "on"),
+        ("MINIO_NOTIFY_WEBHOOK_ENDPOINT_A", "http://hook.example"),
+    ]);
+    let (tarball, checksum) = (tar(&[(b'0', "a", b"content")]), crc32(DELETION));
+    let unpack = ("x-amz-meta-snowball-auto-extract", "true");
+    let (held, checksum) =
+        (("x-amz-object-lock-legal-hold", "ON"), ("x-amz-checksum-crc32", &*checksum));
+    let more: [Asked<'_>; 7] = [
+        ("POST", "/bucket?delete", &[checksum], DELETION),
+        ("PUT", "/bucket/some.tar", &[unpack], &tarball),
+        ("PUT", "/bucket/some.tar", &[unpack, held], &tarball),
+        ("PUT", "/bucket/key?retention", &[], RETENTION),
+        ("PUT", "/bucket/key?legal-hold", &[], HOLD),
+        ("PUT", "/bucket", &[], b""),
+        (
+            "OPTIONS",
+            "/bucket/key",
+            &[("origin", "https://a.test"), ("access-control-request-method", "GET")],
+            b"",
+        ),
+    ];
+    let requests = CASES.iter().map(|case| (case.method, case.target, case.headers, case.body));
+    let requests: Vec<Asked<'_>> = requests.chain(more).collect();
+    let of_another =
+        allow("s3:*").replace(r#""Principal": "*""#, r#""Principal": {"AWS": "dave"}"#);
+    for has_policy in [false, true] {
+        if has_policy {
+            set(&world, "bucket", std::slice::from_ref(&of_another));
+        }
+        for (method, target, headers, body) in &requests {
+            for signer in [None, Some(ALICE), Some(CAROL)] {
+                let [existing, absent] = ["bucket", "absent"].map(|bucket| {
+                    let target = target.replacen("bucket", bucket, 1);
+                    let answer = match signer {
+                        Some(signer) => world.ask_as(signer, method, &target, headers, body),
+                        None => world.ask_unsigned(method, &target, headers, body),
+                    };
+                    let id = answer.header("x-amz-request-id");
+                    (answer.status, answer.text().replace(id, "").replace("absent", "bucket"))
+                });
+                assert_eq!(existing, absent, "{method} {target} by {signer:?}");
+            }
+        }
+    }
+    refused(&world.ask_as(CAROL, "GET", "/carols-absent/key", &[], b""), 404, "NoSuchBucket");
+    refused(
+        &world.ask_as(CAROL, "PUT", "/carols-absent/t", &[unpack], &tarball),
+        404,
+        "NoSuchBucket",
+    );
 }
 
 /// A known class: settings that could not be read counted as settings that are not there.

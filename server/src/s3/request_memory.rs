@@ -1,0 +1,262 @@
+//! Accounts for the memory that requests hold on one core: documents, forms, listings, tarballs and unsent responses.
+//! Object data on its way to or from the drives has a budget of its own in the store.
+//!
+//! There are two pools, so that requests that are not authenticated cannot take the memory of those that are. One client
+//! address gets only a share of a pool. A request reserves before it allocates, and waits if it has to.
+//!
+//! Invariant: reservations exceed a pool by at most one oversized request, that is, one that needs more than a share.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::Clock;
+use futures_channel::oneshot;
+use futures_util::future::{Either, select};
+
+use super::error::{Code, Failure};
+use crate::client_address::ClientAddress;
+
+/// A request may hold this much without a reservation. The limit on connections accounts for it.
+pub(super) const UNRESERVED_BYTES: u64 = 16 << 10;
+/// How long a request waits for memory before it is answered with SlowDown.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// The pools of one core. Clones share them.
+#[derive(Clone)]
+pub(super) struct RequestMemory {
+    authenticated: Rc<RefCell<Pool>>,
+    anonymous: Rc<RefCell<Pool>>,
+}
+
+impl RequestMemory {
+    pub(super) fn new(bytes: u64) -> Self {
+        let anonymous = bytes / 4;
+        let authenticated = bytes - anonymous;
+        Self {
+            authenticated: Rc::new(RefCell::new(Pool::new(authenticated, authenticated / 2))),
+            anonymous: Rc::new(RefCell::new(Pool::new(anonymous, anonymous / 4))),
+        }
+    }
+
+    /// The account of one connection. `client` is `None` for a trusted proxy, which stands for many clients.
+    pub(super) fn account(&self, client: Option<ClientAddress>) -> Account {
+        Account { pools: self.clone(), client, is_authenticated: false.into(), held: None.into() }
+    }
+}
+
+/// What the current request of a connection holds.
+pub(super) struct Account {
+    pools: RequestMemory,
+    client: Option<ClientAddress>,
+    is_authenticated: Cell<bool>,
+    held: RefCell<Option<Reservation>>,
+}
+
+impl Account {
+    /// Frees what the previous request held. The next request starts out anonymous.
+    pub(super) fn release(&self) {
+        self.held.take();
+        self.is_authenticated.set(false);
+    }
+
+    /// The request's signature is valid: what it holds moves to the pool of authenticated requests.
+    pub(super) fn authenticate(&self) {
+        self.is_authenticated.set(true);
+        if let Some(held) = self.held.take() {
+            self.charge(held.claim.bytes);
+        }
+    }
+
+    /// Waits until the request may hold `bytes` in total.
+    pub(super) async fn reserve(&self, bytes: u64, clock: &impl Clock) -> Result<(), Failure> {
+        let held = self.held.borrow().as_ref().map_or(0, |held| held.claim.bytes);
+        if bytes <= UNRESERVED_BYTES.max(held) {
+            return Ok(());
+        }
+        // Requests that kept their smaller reservations while they wait could block each other.
+        self.held.take();
+        let reservation = Box::pin(self.wait_for(bytes, clock)).await;
+        self.held.replace(Some(reservation.ok_or_else(|| self.exhausted())?));
+        Ok(())
+    }
+
+    async fn wait_for(&self, bytes: u64, clock: &impl Clock) -> Option<Reservation> {
+        let pool = self.pool();
+        let claim = pool.borrow().claim(self.client, bytes);
+        let (grant, mut granted) = oneshot::channel();
+        pool.borrow_mut().waiting.push((claim, grant));
+        Reservation::grant_waiting(pool);
+        if let Ok(Some(reservation)) = granted.try_recv() {
+            return Some(reservation);
+        }
+        if let Either::Left((granted, _)) = select(granted, pin!(clock.sleep(WAIT_MAX))).await {
+            return granted.ok();
+        }
+        // The claims that waited behind this one may fit.
+        Reservation::grant_waiting(pool);
+        None
+    }
+
+    /// The request now holds only its response, of which `bytes` wait in memory until the client takes them.
+    ///
+    /// Fails if the request `may_fail`, has reserved nothing, and responses already exceed the pool or the client's share.
+    pub(super) fn hold_response(&self, bytes: u64, may_fail: bool) -> Result<(), Failure> {
+        let was_reserved = self.held.take().is_some();
+        if bytes <= UNRESERVED_BYTES {
+            return Ok(());
+        }
+        if may_fail && !was_reserved && self.pool().borrow().is_overdrawn(self.client) {
+            return Err(self.exhausted());
+        }
+        self.charge(bytes);
+        Ok(())
+    }
+
+    /// Whether this connection holds memory of a pool that cannot serve other requests.
+    pub(super) fn is_in_the_way(&self) -> bool {
+        self.held.borrow().as_ref().is_some_and(|held| {
+            let pool = held.pool.borrow();
+            pool.waiting.iter().any(|(_, grant)| !grant.is_canceled())
+                || pool.is_overdrawn(self.client)
+        })
+    }
+
+    /// Counts memory that is allocated already.
+    fn charge(&self, bytes: u64) {
+        let pool = Rc::clone(self.pool());
+        let claim = pool.borrow().claim(self.client, bytes);
+        pool.borrow_mut().take(claim);
+        self.held.replace(Some(Reservation { pool, claim }));
+    }
+
+    fn pool(&self) -> &Rc<RefCell<Pool>> {
+        if self.is_authenticated.get() { &self.pools.authenticated } else { &self.pools.anonymous }
+    }
+
+    fn exhausted(&self) -> Failure {
+        let kind = if self.is_authenticated.get() { "" } else { "unauthenticated " };
+        let text = format!(
+            "The node's memory for {kind}requests, or this client's share of it, is in use. Send fewer \
+             requests at a time, or raise BASALT_MEMORY."
+        );
+        Failure::new(Code::SlowDown, text)
+    }
+}
+
+/// Memory of a pool, which returns to it when this is dropped.
+struct Reservation {
+    pool: Rc<RefCell<Pool>>,
+    claim: Claim,
+}
+
+impl Reservation {
+    fn grant_waiting(pool: &Rc<RefCell<Pool>>) {
+        let granted = pool.borrow_mut().admit_waiting();
+        for (claim, grant) in granted {
+            drop(grant.send(Self { pool: Rc::clone(pool), claim }));
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.pool.borrow_mut().give_back(self.claim);
+        Self::grant_waiting(&self.pool);
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Claim {
+    client: Option<ClientAddress>,
+    bytes: u64,
+    /// What the pool counts: `bytes`, but at most one share.
+    counted: u64,
+}
+
+impl Claim {
+    fn is_oversized(&self) -> bool {
+        self.bytes > self.counted
+    }
+}
+
+type Waiter = (Claim, oneshot::Sender<Reservation>);
+
+struct Pool {
+    capacity: u64,
+    share: u64,
+    used: u64,
+    used_by: BTreeMap<ClientAddress, u64>,
+    oversized: usize,
+    /// Oldest first.
+    waiting: Vec<Waiter>,
+}
+
+impl Pool {
+    fn new(capacity: u64, share: u64) -> Self {
+        let (used_by, waiting) = Default::default();
+        Self { capacity, share, used: 0, used_by, oversized: 0, waiting }
+    }
+
+    fn claim(&self, client: Option<ClientAddress>, bytes: u64) -> Claim {
+        Claim { client, bytes, counted: bytes.min(self.share) }
+    }
+
+    fn used_by(&self, client: Option<ClientAddress>) -> u64 {
+        client.and_then(|client| self.used_by.get(&client)).copied().unwrap_or(0)
+    }
+
+    fn is_overdrawn(&self, client: Option<ClientAddress>) -> bool {
+        self.used > self.capacity || self.used_by(client) > self.share
+    }
+
+    /// Takes the waiting claims that fit. A claim that waits for its client's share delays only that client; one that waits
+    /// for the pool delays all later ones, so that small claims cannot starve it.
+    fn admit_waiting(&mut self) -> Vec<Waiter> {
+        let (mut admitted, mut delayed_clients, mut is_full) = (Vec::new(), Vec::new(), false);
+        for (claim, grant) in std::mem::take(&mut self.waiting) {
+            if grant.is_canceled() {
+                continue;
+            }
+            let is_its_turn = !is_full
+                && !delayed_clients.contains(&claim.client)
+                && !(claim.is_oversized() && self.oversized > 0);
+            if is_its_turn {
+                if self.used_by(claim.client) + claim.counted > self.share {
+                    delayed_clients.push(claim.client);
+                } else if self.used + claim.counted > self.capacity {
+                    is_full = true;
+                } else {
+                    self.take(claim);
+                    admitted.push((claim, grant));
+                    continue;
+                }
+            }
+            self.waiting.push((claim, grant));
+        }
+        admitted
+    }
+
+    fn take(&mut self, claim: Claim) {
+        self.used += claim.counted;
+        self.oversized += usize::from(claim.is_oversized());
+        if let Some(client) = claim.client {
+            *self.used_by.entry(client).or_default() += claim.counted;
+        }
+    }
+
+    fn give_back(&mut self, claim: Claim) {
+        self.used -= claim.counted;
+        self.oversized -= usize::from(claim.is_oversized());
+        let Some(client) = claim.client else { return };
+        match self.used_by(claim.client) - claim.counted {
+            0 => self.used_by.remove(&client),
+            rest => self.used_by.insert(client, rest),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests;

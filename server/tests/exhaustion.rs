@@ -1,0 +1,122 @@
+//! A flood of connections keeps no node out of its cluster, and unfinished requests stay within the memory budget.
+
+#[expect(dead_code, reason = "no header is looked at here")]
+mod client;
+#[expect(dead_code, reason = "nothing is refused here")]
+mod process;
+
+use std::collections::VecDeque;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use client::{Client, SECRET, USER};
+use process::{Running, free_ports};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+const BUDGET_MIB: u64 = 256;
+/// More than any core serves for one address.
+const IDLE_CONNECTIONS: usize = 4200;
+const HEALTH: &[u8] = b"GET /minio/health/live HTTP/1.1\r\nhost: h\r\n\r\n";
+
+fn begin(place: &Path, client: &Client, drives: &[String]) -> Running {
+    let memory = format!("{BUDGET_MIB}MiB");
+    let variables = [
+        ("BASALT_ROOT_USER", USER),
+        ("BASALT_ROOT_PASSWORD", SECRET),
+        ("BASALT_CORES", "1"),
+        ("BASALT_MEMORY", &memory),
+        ("MINIO_BROWSER", "off"),
+    ];
+    let mut arguments = vec!["--address", &client.address];
+    arguments.extend(drives.iter().map(String::as_str));
+    Running::begin(place, &arguments, &variables, Stdio::null())
+}
+
+fn connect(client: &Client, bytes: &[u8]) -> TcpStream {
+    let mut stream = TcpStream::connect(&client.address).expect("the node listens");
+    // The node may close the connection at any moment.
+    stream.write_all(bytes).unwrap_or_default();
+    stream
+}
+
+/// The status line of the next response, without its text.
+fn status(mut stream: &TcpStream) -> String {
+    let mut line = [0; "HTTP/1.1 200".len()];
+    stream.read_exact(&mut line).expect("a response");
+    process::text(&line)
+}
+
+fn peak_memory_mib(running: &Running) -> u64 {
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", running.0.id())).expect("it runs");
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+    kib.expect("a peak").trim().parse::<u64>().expect("a number") >> 10
+}
+
+#[test]
+fn a_node_rejoins_while_a_client_holds_all_the_connections_that_it_can_get() {
+    let files = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files }).expect("a soft limit");
+    let place = tempfile::tempdir().expect("a directory");
+    let nodes = free_ports::<2>().map(|port| Client { address: format!("127.0.0.1:{port}") });
+    let drive = |number: usize| {
+        format!("http://{}{}/d{number}", nodes[number / 2].address, place.path().display())
+    };
+    let drives: Vec<String> = (0..4).map(drive).collect();
+    let mut running = nodes.each_ref().map(|node| begin(place.path(), node, &drives));
+    running.iter_mut().for_each(|node| drop(node.await_serving()));
+    nodes[0].put("/bucket", b"");
+    let [_flooded, rejoining] = running;
+    rejoining.stop();
+
+    let idle: Vec<TcpStream> = (0..IDLE_CONNECTIONS).map(|_| connect(&nodes[0], HEALTH)).collect();
+    assert_eq!(status(&idle[0]), "HTTP/1.1 200");
+    assert_eq!(status(&connect(&nodes[0], HEALTH)), "HTTP/1.1 503");
+    std::thread::scope(|scope| {
+        let (_flooding, stopped) = mpsc::channel::<()>();
+        let flooded = &nodes[0];
+        scope.spawn(move || {
+            let mut open: VecDeque<_> = (0..600).map(|_| connect(flooded, b"G")).collect();
+            while stopped.recv_timeout(Duration::from_millis(10)) == Err(RecvTimeoutError::Timeout)
+            {
+                open.push_back(connect(flooded, b"G"));
+                open.pop_front();
+            }
+        });
+        let mut rejoining = begin(place.path(), &nodes[1], &drives);
+        rejoining.await_serving();
+        // Two drives are no write quorum.
+        nodes[1].put("/bucket/key", b"content");
+        assert_eq!(nodes[1].get("/bucket/key"), b"content");
+    });
+}
+
+#[test]
+fn unfinished_anonymous_forms_stay_within_the_memory_budget() {
+    const FORM_BYTES: usize = 2 << 20;
+    let place = tempfile::tempdir().expect("a directory");
+    let [client] = free_ports().map(|port| Client { address: format!("127.0.0.1:{port}") });
+    let mut running = begin(place.path(), &client, &["d{1...4}".to_owned()]);
+    running.await_serving();
+    let mut request = format!(
+        "POST / HTTP/1.1\r\nhost: h\r\ncontent-type: application/x-www-form-urlencoded\r\n\
+         content-length: {FORM_BYTES}\r\n\r\n"
+    )
+    .into_bytes();
+    request.resize(request.len() + FORM_BYTES - 1, b'a');
+    let forms: Vec<TcpStream> = std::thread::scope(|scope| {
+        let senders: Vec<_> =
+            (0..300).map(|_| scope.spawn(|| connect(&client, &request))).collect();
+        senders.into_iter().map(|sender| sender.join().expect("it sends")).collect()
+    });
+    client.put("/bucket", b"");
+    // Each form is refused in the end: for lack of memory, or because its last byte does not come.
+    let refusals: Vec<String> = forms.iter().map(status).collect();
+    assert!(refusals.iter().any(|status| status == "HTTP/1.1 503"), "{refusals:?}");
+    let peak_mib = peak_memory_mib(&running);
+    assert!(peak_mib <= BUDGET_MIB, "the process took {peak_mib} MiB");
+}
