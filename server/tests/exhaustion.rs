@@ -75,12 +75,12 @@ fn a_node_rejoins_while_a_client_holds_all_the_connections_that_it_can_get() {
 
     let idle: Vec<TcpStream> = (0..IDLE_CONNECTIONS).map(|_| connect(&nodes[0], HEALTH)).collect();
     assert_eq!(status(&idle[0]), "HTTP/1.1 200");
-    assert_eq!(status(&connect(&nodes[0], HEALTH)), "HTTP/1.1 503");
+    let mut open: VecDeque<_> = (0..600).map(|_| connect(&nodes[0], b"G")).collect();
+    assert_eq!(status(&connect(&nodes[0], HEALTH)), "HTTP/1.1 503", "a new connection is read");
     std::thread::scope(|scope| {
         let (_flooding, stopped) = mpsc::channel::<()>();
         let flooded = &nodes[0];
         scope.spawn(move || {
-            let mut open: VecDeque<_> = (0..600).map(|_| connect(flooded, b"G")).collect();
             while stopped.recv_timeout(Duration::from_millis(10)) == Err(RecvTimeoutError::Timeout)
             {
                 open.push_back(connect(flooded, b"G"));
