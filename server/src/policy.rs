@@ -23,7 +23,7 @@ pub use document::{Effect, Home, POLICY_BYTES_MAX};
 pub use flaw::Flaw;
 pub use json::Json;
 pub use key::{Fact, Facts, Key, Kind, Name};
-pub use principal::{Caller, USER_NAMES, is_user_name};
+pub use principal::{ACCOUNT, Caller, USER_NAMES, is_user_name};
 pub use written::{combined, written};
 
 use document::Statement;

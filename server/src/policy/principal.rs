@@ -4,7 +4,7 @@ use super::document::{Effect, texts};
 use super::json::Json;
 
 /// The account of everything here, as it may be written in ARNs.
-const ACCOUNT: &str = "000000000000";
+pub const ACCOUNT: &str = "000000000000";
 
 /// Who asks, where it is not root.
 #[derive(Debug, Clone, PartialEq, Eq)]
