@@ -31,7 +31,7 @@ pub use secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
 pub use sessions::{Session, Sessions};
 pub use sites::{Address, Membership, SealedEntry, Site};
 pub use subject::{Rights, Subject};
-pub use temporary::{Holder, Temporary};
+pub use temporary::{Holder, SESSION_TOKEN_BYTES_MAX, Temporary};
 
 use crate::object::{self, Store};
 use crate::settings::Basis;

@@ -98,7 +98,7 @@ impl Providers {
                 }))
             }
             Source::Ldap { directory, groups, .. } => {
-                self.ldap.as_ref().filter(|there| there.fingerprint() == *directory)?;
+                self.ldap.as_ref().filter(|there| there.has_user(directory, &guest.name))?;
                 let entries = std::iter::once(&guest.name).chain(groups);
                 Some(Standing::Entries(entries.cloned().collect()))
             }
@@ -123,6 +123,17 @@ impl Guest {
             Source::OpenId { .. } => &[],
             Source::Ldap { groups, .. } => groups,
         }
+    }
+
+    /// How many groups, policy names and claim values it has: a measure of its size in memory.
+    pub fn values(&self) -> usize {
+        let said = self.says.values().map(|said| match said {
+            Said::Text(_) => 1,
+            Said::Texts(texts) => texts.len(),
+        });
+        let (Source::OpenId { policies: names, .. } | Source::Ldap { groups: names, .. }) =
+            &self.source;
+        names.len() + said.sum::<usize>()
     }
 
     pub fn facts(&self) -> Facts {

@@ -48,7 +48,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             .iter()
             .filter_map(|(name, key)| Some((key.guest.as_ref()?, Some((name, key.enabled)))));
         for (was, key) in visitors.iter().map(|guest| (guest, None)).chain(keys) {
-            let Source::Ldap { user, .. } = &was.source else { continue };
+            let Source::Ldap { directory: signed_in_at, user, .. } = &was.source else { continue };
             if providers.standing(was).is_none() {
                 continue;
             }
@@ -60,7 +60,14 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             }
             let Ok(known) = &people[user] else { continue };
             // Somebody else may sign in by that name now.
-            let now = known.as_ref().filter(|now| now.name == was.name);
+            let mut now = known.clone().filter(|now| now.name == was.name);
+            // Tokens find their visitor by the address that the directory had at the sign-in.
+            if key.is_none()
+                && let Some(Guest { source: Source::Ldap { directory, .. }, .. }) = &mut now
+            {
+                directory.clone_from(signed_in_at);
+            }
+            let now = now.as_ref();
             match key {
                 _ if now == Some(was) => {}
                 Some((_, false)) if now.is_none() => {}

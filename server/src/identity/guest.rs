@@ -5,13 +5,16 @@ use std::rc::Rc;
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
-use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::subject::Owner;
 use super::{DirectoryEntry, Error, Identities, Result, Rights};
 use crate::policy::Policy;
 use crate::settings;
 use crate::sign_in::{Guest, Providers, Standing};
+
+/// A user may be in thousands of groups, and each group's policies are one read.
+const READS_AT_ONCE: usize = 64;
 
 impl<M: Mailbox, R: Runtime> Identities<M, R> {
     /// Those that are switched on, as of no earlier than this call.
@@ -58,7 +61,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             Some(Standing::Entries(entries)) => entries,
         };
         let read = entries.iter().map(|dn| self.read::<DirectoryEntry>(dn));
-        let found = try_join_all(read).await?.into_iter().flatten();
-        Ok(Some(found.flat_map(|entry| entry.policies).collect()))
+        let found: Vec<_> = stream::iter(read).buffered(READS_AT_ONCE).try_collect().await?;
+        Ok(Some(found.into_iter().flatten().flat_map(|entry| entry.policies).collect()))
     }
 }

@@ -34,6 +34,8 @@ const PUBLISHED_AFTER: Duration = Duration::from_millis(450);
 /// A change whose maker failed before it wrote the revision binds after this and a lease.
 const REMEMBERED_FOR: Duration = Duration::from_secs(59);
 const SUBJECTS_MAX: usize = 100_000;
+/// Of the groups and claims of all cached guests together. Each session has its own copy.
+const GUEST_VALUES_MAX: usize = 100_000;
 const POLICIES_MAX: usize = 10_000;
 
 #[derive(Default)]
@@ -50,6 +52,8 @@ pub(super) struct Known {
     providers: RefCell<Option<Rc<Providers>>>,
     /// By access key; `None` is nobody.
     subjects: RefCell<BTreeMap<String, Option<Rc<Subject>>>>,
+    /// Counts towards [`GUEST_VALUES_MAX`].
+    guest_values: Cell<usize>,
     /// By name.
     policies: RefCell<BTreeMap<String, Rc<Policy>>>,
 }
@@ -99,9 +103,13 @@ impl Known {
             return;
         }
         let mut subjects = self.subjects.borrow_mut();
-        if subjects.len() >= SUBJECTS_MAX {
+        let guest = subject.as_ref().and_then(|subject| subject.guest.as_ref());
+        let values = guest.map_or(0, |guest| guest.values());
+        if subjects.len() >= SUBJECTS_MAX || self.guest_values.get() + values > GUEST_VALUES_MAX {
             subjects.clear();
+            self.guest_values.set(0);
         }
+        self.guest_values.set(self.guest_values.get() + values);
         subjects.insert(access_key.to_owned(), subject.clone());
     }
 
@@ -111,6 +119,7 @@ impl Known {
         *self.keys.borrow_mut() = None;
         *self.providers.borrow_mut() = None;
         self.subjects.borrow_mut().clear();
+        self.guest_values.set(0);
         self.policies.borrow_mut().clear();
     }
 
@@ -210,5 +219,28 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         let revision = self.store.value(REVISION).await?;
         self.known.learn(revision, began);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::subject::Owner;
+    use crate::identity::{Rights, Secret};
+    use crate::sign_in::{Guest, Source};
+
+    #[test]
+    fn the_cache_holds_a_bounded_number_of_groups() {
+        let groups = vec![String::new(); 1000];
+        let source = Source::Ldap { directory: String::new(), user: String::new(), groups };
+        let guest = Some(Rc::new(Guest { name: String::new(), source, says: BTreeMap::new() }));
+        let owner = Owner { name: String::new(), rights: Rights::Of(Vec::new()), guest };
+        let (subject, known) = (Some(Rc::new(owner.by(Secret::default()))), Known::default());
+        for session in 0..GUEST_VALUES_MAX / 1000 {
+            known.keep_subject(0, &session.to_string(), &subject);
+        }
+        assert!(known.subject("0").is_some());
+        known.keep_subject(0, "next", &subject);
+        assert!(known.subject("0").is_none() && known.subject("next").is_some());
     }
 }

@@ -16,14 +16,17 @@ use flate2::write::DeflateEncoder;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::keys::Keys;
 use super::subject::{Owner, parse};
-use super::visitors::UNNOTED_SECONDS;
+use super::visitors::{UNNOTED_SECONDS, abridged};
 use super::{
     ACCESS_KEY_CHARACTERS, Error, Identities, Result, SECRET_CHARACTERS, Secret, Session, Subject,
     User, random_text,
 };
 use crate::sign_in::{Guest, Source};
 
+/// The longest token that clients are given. It comes back in a header, and all headers of a request have 8 KiB.
+pub const SESSION_TOKEN_BYTES_MAX: usize = 6 << 10;
 /// Longer ones are not looked at, in bytes.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 
@@ -33,6 +36,8 @@ pub struct Temporary {
     pub secret: Secret,
     pub token: String,
     pub expires_ms: u64,
+    /// The token holds all groups and claims of a guest, and not a reference to a stored visit.
+    pub has_groups_in_token: bool,
 }
 
 /// What a token says. Names and meanings are those of MinIO's tokens, which clients look into.
@@ -49,7 +54,7 @@ struct Claims {
     /// Who the parent is, where a provider knows it and not the store: [`pack`]ed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     guest: Option<String>,
-    /// Of a guest from a directory.
+    /// Of a guest that is stored ([`super::visitors`]); `guest` is [`abridged`] then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     visit: Option<String>,
     /// Of the parent's credentials, where these have one.
@@ -65,6 +70,15 @@ pub enum Holder<'a> {
     Guest(&'a Guest),
 }
 
+impl Holder<'_> {
+    fn name(&self) -> &str {
+        match self {
+            Self::User(name) => name,
+            Self::Guest(guest) => &guest.name,
+        }
+    }
+}
+
 impl<M: Mailbox, R: Runtime> Identities<M, R> {
     /// They may do what their holder may and the policy allows too.
     pub async fn make_temporary(
@@ -75,46 +89,53 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
     ) -> Result<Temporary> {
         let keys = self.keys().await?;
         let now_ms = self.store.runtime().wall().0;
-        let mut exp = now_ms / 1000 + lasting.as_secs();
-        let access_key = random_text(ACCESS_KEY_CHARACTERS);
-        let (parent, guest) = match holder {
-            Holder::User(name) => (name.to_owned(), None),
-            Holder::Guest(guest) => (guest.name.clone(), Some(pack(guest))),
-        };
-        let mark = self.mark_of(&parent, &keys).filter(|_| guest.is_none());
-        let mut visit = None;
-        if let Holder::Guest(guest @ Guest { source: Source::Ldap { .. }, .. }) = holder {
-            visit = self.note_visit(guest, exp * 1000).await;
-            exp = if visit.is_some() { exp } else { exp.min(now_ms / 1000 + UNNOTED_SECONDS) };
-        }
-        if guest.is_none() {
-            let session = Session {
-                access_key: access_key.clone(),
-                expires_ms: exp * 1000,
-                policy: policy.map(str::to_owned),
-                made_ms: now_ms,
-                key: keys.newest(),
-                mark: mark.clone(),
-            };
-            self.note_session(&parent, session).await;
-        }
-        let claims = Claims {
-            access_key: access_key.clone(),
-            parent,
-            exp,
+        let mut claims = Claims {
+            access_key: random_text(ACCESS_KEY_CHARACTERS),
+            parent: holder.name().to_owned(),
+            exp: now_ms / 1000 + lasting.as_secs(),
             iat_ms: now_ms,
             policy: policy.map(|policy| BASE64.encode(policy)),
-            guest,
-            visit,
-            mark,
+            guest: None,
+            visit: None,
+            mark: None,
         };
-        let header = json!({"alg": "HS512", "typ": "JWT", "kid": keys.newest()}).to_string();
-        let claims = serde_json::to_string(&claims).expect("texts and numbers");
-        let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
-        let signature = keys.sign(keys.newest(), &signed).expect("the newest is there");
-        let token = format!("{signed}.{}", BASE64.encode(signature));
-        let secret = secret(&keys, keys.newest(), &access_key).expect("the newest is there");
-        Ok(Temporary { access_key, secret, token, expires_ms: exp * 1000 })
+        match holder {
+            Holder::Guest(guest) => self.name_guest(&mut claims, guest, &keys).await,
+            Holder::User(name) => {
+                claims.mark = self.mark_of(name, &keys);
+                let session = Session {
+                    access_key: claims.access_key.clone(),
+                    expires_ms: claims.exp * 1000,
+                    policy: policy.map(str::to_owned),
+                    made_ms: now_ms,
+                    key: keys.newest(),
+                    mark: claims.mark.clone(),
+                };
+                self.note_session(name, session).await;
+            }
+        }
+        Ok(Temporary {
+            secret: secret(&keys, keys.newest(), &claims.access_key).expect("the newest is there"),
+            token: signed(&keys, &claims),
+            expires_ms: claims.exp * 1000,
+            has_groups_in_token: claims.guest.is_some() && claims.visit.is_none(),
+            access_key: claims.access_key,
+        })
+    }
+
+    /// Puts the guest into the claims: whole, or as a reference to a stored visit.
+    async fn name_guest(&self, claims: &mut Claims, guest: &Guest, keys: &Keys) {
+        claims.guest = Some(pack(guest));
+        let is_of_directory = matches!(guest.source, Source::Ldap { .. });
+        // An OpenID sign-in that fits needs no write, and nodes of the previous release accept its token.
+        if !is_of_directory && signed(keys, claims).len() <= SESSION_TOKEN_BYTES_MAX {
+            return;
+        }
+        claims.visit = self.note_visit(guest, claims.exp * 1000).await;
+        match claims.visit {
+            Some(_) => claims.guest = Some(pack(&abridged(guest))),
+            None => claims.exp = claims.exp.min(claims.iat_ms / 1000 + UNNOTED_SECONDS),
+        }
     }
 
     /// `None` where the token is not good, or not any more.
@@ -186,8 +207,16 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
     }
 }
 
+fn signed(keys: &Keys, claims: &Claims) -> String {
+    let header = json!({"alg": "HS512", "typ": "JWT", "kid": keys.newest()}).to_string();
+    let claims = serde_json::to_string(claims).expect("texts and numbers");
+    let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
+    let signature = keys.sign(keys.newest(), &signed).expect("the newest is there");
+    format!("{signed}.{}", BASE64.encode(signature))
+}
+
 /// The claims of a token that is ours, and the key that it was signed with.
-fn verified(keys: &super::keys::Keys, token: &str) -> Option<(u32, Claims)> {
+fn verified(keys: &Keys, token: &str) -> Option<(u32, Claims)> {
     let (signed, signature) = token.rsplit_once('.')?;
     let (header, claims) = signed.split_once('.')?;
     let header: serde_json::Value = serde_json::from_slice(&BASE64.decode(header).ok()?).ok()?;
@@ -200,7 +229,7 @@ fn verified(keys: &super::keys::Keys, token: &str) -> Option<(u32, Claims)> {
     Some((key, claims))
 }
 
-fn secret(keys: &super::keys::Keys, key: u32, access_key: &str) -> Option<Secret> {
+fn secret(keys: &Keys, key: u32, access_key: &str) -> Option<Secret> {
     let mut text = BASE64.encode(keys.sign(key, &format!("secret of {access_key}"))?);
     text.truncate(SECRET_CHARACTERS);
     Some(Secret::new(text))

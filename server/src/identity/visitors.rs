@@ -1,8 +1,11 @@
-//! People of a directory who have temporary credentials. A token names a visit, and goes by what the directory has said
-//! last of that visitor ([`super::directory`]).
+//! Stored sign-ins, which a session token refers to by a visit.
+//!
+//! Every user of a directory is stored, and its tokens go by what the directory has said last ([`super::directory`]). A user
+//! of an OpenID provider is stored only if its claims do not fit into a token; that record never changes its guest.
 //!
 //! Invariant: a token whose visit is not on the drives has ended. So whatever is lost here lets nobody in.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
 
@@ -27,7 +30,7 @@ const VISIT_CHARACTERS: usize = 20;
 #[derive(Clone, Serialize, Deserialize)]
 struct Visitor {
     guest: Guest,
-    /// Random. Who has left and comes back is on another one.
+    /// Of a directory's user: random, so that one who leaves and comes back gets another. Else the record's name.
     visit: String,
     until_ms: u64,
 }
@@ -36,19 +39,36 @@ impl Kept for Visitor {
     const FOLDER: &'static str = "visitor/";
 }
 
-/// One for each name by which somebody signs in at a directory: policies may ask for that.
-fn name_of(guest: &Guest) -> Option<String> {
-    let Source::Ldap { directory, user, .. } = &guest.source else { return None };
-    let who = serde_json::to_vec(&[directory, &guest.name, user]).expect("texts");
-    Some(BASE64.encode(Sha256::digest(who)))
+/// The name of a guest's record. A directory's user has one for each name that it signs in by, since policies may ask for
+/// that name. A provider's user has one for each set of claims.
+fn name_of(guest: &Guest) -> String {
+    let who = match &guest.source {
+        Source::Ldap { directory, user, .. } => serde_json::to_vec(&[directory, &guest.name, user]),
+        Source::OpenId { .. } => serde_json::to_vec(guest),
+    };
+    BASE64.encode(Sha256::digest(who.expect("texts")))
+}
+
+/// What a token keeps of a stored guest: enough to find the record together with the visit.
+pub(super) fn abridged(guest: &Guest) -> Guest {
+    let mut source = guest.source.clone();
+    match &mut source {
+        Source::Ldap { groups, .. } => groups.clear(),
+        Source::OpenId { policies, .. } => policies.clear(),
+    }
+    Guest { name: guest.name.clone(), source, says: BTreeMap::new() }
 }
 
 impl<M: Mailbox, R: Runtime> Identities<M, R> {
-    /// The visit of somebody of a directory who gets a token that `expires_ms`. `None` where that cannot be noted: people
+    /// The visit of a guest who gets a token that `expires_ms`. `None` where that cannot be noted: people
     /// sign in also while nothing can be written.
     pub(super) async fn note_visit(&self, guest: &Guest, expires_ms: u64) -> Option<String> {
-        let (mut visit, mut has_changed) = (random_text(VISIT_CHARACTERS), false);
-        let (name, new) = (name_of(guest)?, visit.clone());
+        let name = name_of(guest);
+        let new = match guest.source {
+            Source::Ldap { .. } => random_text(VISIT_CHARACTERS),
+            Source::OpenId { .. } => name.clone(),
+        };
+        let (mut visit, mut has_changed) = (new.clone(), false);
         let noting = self.change(&name, |before: Option<Visitor>| {
             visit.clone_from(before.as_ref().map_or(&new, |before| &before.visit));
             has_changed = before.as_ref().is_some_and(|before| before.guest != *guest);
@@ -67,7 +87,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         if !is_noted {
             tracing::warn!(
                 owner = guest.name,
-                "a sign-in could not be written to the drives: its credentials are good for {UNNOTED_SECONDS} s only"
+                "a sign-in could not be written to the drives: it gets credentials for {UNNOTED_SECONDS} s only, or none if its groups do not fit into a session token"
             );
         } else if has_changed && let Err(error) = self.publish().await {
             tracing::debug!(%error, "earlier sessions go by the new groups within a minute");
@@ -77,7 +97,10 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
 
     /// Who the `guest` of that visit is by now; `None` where the visit is over.
     pub(super) async fn visitor(&self, guest: &Guest, visit: &str) -> Result<Option<Guest>> {
-        let Some(name) = name_of(guest) else { return Ok(None) };
+        let name = match guest.source {
+            Source::Ldap { .. } => name_of(guest),
+            Source::OpenId { .. } => visit.to_owned(),
+        };
         let visitor = self.read::<Visitor>(&name).await?;
         Ok(visitor.filter(|visitor| visitor.visit == visit).map(|visitor| visitor.guest))
     }
@@ -103,7 +126,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
             true => now.map(|now| Visitor { guest: now.clone(), ..visitor }),
             false => Some(visitor),
         };
-        self.change_visitor(&name_of(was).expect("it is of a directory"), follow).await?;
+        self.change_visitor(&name_of(was), follow).await?;
         if now.is_none() {
             tracing::info!(
                 owner = was.name,

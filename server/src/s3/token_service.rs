@@ -26,7 +26,7 @@ use super::target::{Query, Target};
 use super::watch::Watch;
 use super::xml::Writer;
 use crate::identity::{Holder, Temporary};
-use crate::policy::{Home, Policy};
+use crate::policy::{ACCOUNT, Home, Policy};
 use crate::trace::Signer;
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
@@ -81,18 +81,24 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let (owner, payload) = signer().await?;
         if let Some(traced) = body.flight.traced() {
             let access_key = head.access_key().unwrap_or_default().to_owned();
-            traced.is_signed_by(Some(Signer { access_key, user: owner.clone() }));
+            traced.is_signed_by(Some(Signer { access_key, user: owner.name.clone() }));
         }
         let form = read(payload, headers, body, watch).await?;
         // Its sender can make that last until its secret is another one, and its tokens are revoked.
         signer().await?;
         match action(&form)? {
-            "AssumeRole" => {}
+            "AssumeRole" => owner.check_may_assume_role()?,
+            "GetCallerIdentity" => {
+                if let Some(traced) = body.flight.traced() {
+                    traced.asks_for("GetCallerIdentity");
+                }
+                return Ok(answer::xml(caller_identity(&owner.name, owner.is_root)));
+            }
             other => return Err(unsupported(other)),
         }
         let wanted = Wanted::read(&form)?;
         let lasting = Duration::from_secs(wanted.seconds.unwrap_or(SECONDS));
-        let (identities, holder) = (&self.inner.identities, Holder::User(&owner));
+        let (identities, holder) = (&self.inner.identities, Holder::User(&owner.name));
         let made = identities.make_temporary(holder, lasting, wanted.policy).await?;
         let told = document("AssumeRoleResponse", "AssumeRoleResult", &made, assumed_user);
         Ok(answer::xml(told))
@@ -166,6 +172,18 @@ fn document(
             xml.text("SessionToken", &made.token);
             xml.text("Expiration", &iso(made.expires_ms));
         });
+    });
+    xml.finish()
+}
+
+/// The answer to GetCallerIdentity. A user's ARN is one that bucket policies accept as a principal.
+fn caller_identity(name: &str, is_root: bool) -> String {
+    let resource = if is_root { "root".to_owned() } else { format!("user/{name}") };
+    let mut xml = Writer::document("GetCallerIdentityResponse", Some(NAMESPACE));
+    xml.element("GetCallerIdentityResult", |xml| {
+        xml.text("Arn", &format!("arn:aws:iam::{ACCOUNT}:{resource}"));
+        xml.text("UserId", name);
+        xml.text("Account", ACCOUNT);
     });
     xml.finish()
 }

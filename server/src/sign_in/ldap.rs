@@ -5,10 +5,10 @@
 //!
 //! Directories find a name however it is spelled, and policies do not: somebody is called as the directory writes it.
 
-mod ber;
 mod conversation;
 mod dn;
 mod filter;
+mod message;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -115,8 +115,20 @@ impl Directory {
         Ok(Some(Self { to, starts_tls, account, people, groups }))
     }
 
-    /// Tells it from others that may take its place later.
-    pub(super) fn fingerprint(&self) -> String {
+    /// Whether the user `dn` belongs to this directory, having signed in at one with that fingerprint. A directory that has
+    /// moved to another address is recognised by its search bases.
+    pub(super) fn has_user(&self, fingerprint: &str, dn: &str) -> bool {
+        self.fingerprint() == fingerprint
+            || Dn::parse(dn).is_some_and(|dn| self.covers(Entry::User, &dn))
+    }
+
+    /// Whether `dn` is under one of the search bases.
+    fn covers(&self, entry: Entry, dn: &Dn) -> bool {
+        self.bases(entry).iter().filter_map(|base| Dn::parse(base)).any(|base| dn.is_below(&base))
+    }
+
+    /// A digest of its address.
+    fn fingerprint(&self) -> String {
         let text = format!("ldap\n{}\n{}", self.to.host, self.to.port);
         BASE64.encode(&Sha256::digest(text)[..16])
     }
@@ -217,8 +229,7 @@ impl<R: Runtime> Client<R> {
             };
             conversation.end().await;
             let found = found.as_deref().and_then(Dn::parse);
-            let mut bases = directory.bases(entry).iter().filter_map(|base| Dn::parse(base));
-            Ok(found.filter(|found| bases.any(|base| found.is_below(&base))))
+            Ok(found.filter(|found| directory.covers(entry, found)))
         };
         Ok(self.in_time(look).await?.map(|found| found.to_string()))
     }
@@ -283,7 +294,7 @@ impl<R: Runtime> Client<R> {
         let mut groups = Vec::new();
         if let Some(Area { bases, filter }) = &directory.groups {
             for base in bases {
-                let filter = filter.encode(User { name: &name, dn: &dn });
+                let filter = filter.with(User { name: &name, dn: &dn });
                 let found = conversation.search(base, Scope::Subtree, filter, &[]).await?;
                 groups.extend(found.into_iter().flatten().map(|group| group.dn));
             }
@@ -294,8 +305,8 @@ impl<R: Runtime> Client<R> {
 }
 
 /// The filter that finds any entry.
-fn every() -> Vec<u8> {
-    Filter::parse("(objectClass=*)").expect("it is one").encode(User { name: "", dn: "" })
+fn every() -> rasn_ldap::Filter {
+    rasn_ldap::Filter::Present("objectClass".into())
 }
 
 async fn take_account(
@@ -329,7 +340,7 @@ async fn person(
     let Area { bases, filter } = &directory.people;
     let (attributes, mut found) = (filter.naming_attributes().unwrap_or_default(), Vec::new());
     for base in bases {
-        let filter = filter.encode(User { name: typed, dn: "" });
+        let filter = filter.with(User { name: typed, dn: "" });
         let more = conversation.search(base, Scope::Subtree, filter, &attributes).await?;
         found.extend(more.unwrap_or_default());
     }

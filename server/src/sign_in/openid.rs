@@ -3,6 +3,7 @@
 mod code_flow;
 mod issuer;
 mod key;
+mod tenant;
 mod token;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,7 @@ use crate::refusal::Refusal;
 use crate::settings::{Section, Stored, subsystem};
 pub use code_flow::{Attempt, Brought, Client};
 use issuer::Issuers;
-use token::{Claims, Doubt, Expected};
+use token::{Checked, Claims, Doubt, Expected};
 
 const SUBSYSTEM: &str = "identity_openid";
 /// Longer claims are none that a policy could ask about.
@@ -203,9 +204,9 @@ impl<R: Runtime> Verifier<R> {
             }
             verified => verified?,
         };
-        let (name, client_id) = (&issuer.name, &provider.client_id);
-        let expected = Expected { issuer: name, client_id, now_ms };
-        let (subject, ends) = token::check(&claims, &expected)?;
+        let expected = Expected { issuer: &issuer.name, client_id: &provider.client_id, now_ms };
+        let Checked { iss, subject, ends } = token::check(&claims, &expected)?;
+        let name = guest_name(subject, iss);
         if shown
             .nonce
             .is_some_and(|nonce| claims.get("nonce").and_then(Value::as_str) != Some(nonce))
@@ -224,7 +225,7 @@ impl<R: Runtime> Verifier<R> {
             Grants::Claim(claim) => named_by(&claims, claim)?,
         };
         let guest = Guest {
-            name: guest_name(&subject, name),
+            name,
             source: Source::OpenId { provider: provider.fingerprint(), subject, policies },
             says: said(&claims),
         };

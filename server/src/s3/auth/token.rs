@@ -1,4 +1,4 @@
-//! Whom temporary credentials are made for: whoever signs with the access key of its own, and guests unless a policy
+//! Who calls the token service, and whom temporary credentials are made for: whoever signs with the access key of its own, and guests unless a policy
 //! denies it to them.
 
 use std::rc::Rc;
@@ -8,25 +8,44 @@ use crate::policy::{Action, Caller, Fact, Key, Name, Policy, Question, Resource,
 use crate::s3::error::Failure;
 use crate::sign_in::Guest;
 
+/// Who has signed a request to the token service.
+pub(in crate::s3) struct TokenCaller {
+    /// The user or root that the credentials belong to.
+    pub(in crate::s3) name: String,
+    pub(in crate::s3) is_root: bool,
+    /// It has signed with its own secret, not with a further access key or temporary credentials.
+    is_own: bool,
+}
+
+impl TokenCaller {
+    /// Temporary and further keys make no temporary credentials: these would outlive them.
+    pub(in crate::s3) fn check_may_assume_role(&self) -> Result<(), Failure> {
+        match self.is_own {
+            true => Ok(()),
+            false => Err(denied("Only a user's own access key can ask for temporary credentials.")),
+        }
+    }
+}
+
 impl Gate {
-    /// A user, or root. Temporary and further keys make none: they would outlive themselves.
     pub(in crate::s3) fn owner_of_token(
         &self,
         head: &Head<'_>,
         now_ms: u64,
-    ) -> Result<(String, Payload), Failure> {
-        let Kind::HeaderV4(fields) = Kind::of(head) else {
-            return Err(denied("Temporary credentials are made for whoever signs the header."));
-        };
+    ) -> Result<(TokenCaller, Payload), Failure> {
+        let unsigned =
+            || denied("The token service needs a version 4 signature in the Authorization header.");
+        let Kind::HeaderV4(fields) = Kind::of(head) else { return Err(unsigned()) };
         let authenticated = self.header(head, fields, now_ms, Purpose::Tokens)?;
+        let name = match &authenticated.identity {
+            Identity::Root => self.users.root_name(),
+            Identity::User(subject) => &subject.name,
+            Identity::Anonymous => return Err(unsigned()),
+        };
         let is_own = head.claimant.is_none_or(|one| one.access_key == one.subject.name);
-        match authenticated.identity {
-            Identity::Root if is_own => {
-                Ok((self.users.root_name().to_owned(), authenticated.payload))
-            }
-            Identity::User(subject) if is_own => Ok((subject.name.clone(), authenticated.payload)),
-            _ => Err(denied("Only a user's own access key can ask for temporary credentials.")),
-        }
+        let is_guest = head.claimant.is_some_and(|one| one.subject.guest.is_some());
+        let is_root = !is_guest && name == self.users.root_name();
+        Ok((TokenCaller { name: name.to_owned(), is_root, is_own }, authenticated.payload))
     }
 }
 

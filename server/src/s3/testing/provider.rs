@@ -27,6 +27,9 @@ pub(crate) const ENDS: u64 = NOW_MS / 1000 + 24 * 3600;
 pub(crate) struct Provider(Rc<State>);
 
 struct State {
+    issuer: Cell<&'static str>,
+    /// The member `issuer` of its key, which Entra ID publishes.
+    key_issuer: Cell<Option<&'static str>>,
     key: RefCell<Signing>,
     /// How often its keys were fetched.
     fetched: Cell<usize>,
@@ -73,6 +76,8 @@ fn fields(form: &str) -> Query {
 impl Provider {
     pub(crate) fn new(world: &World) -> Self {
         let provider = Self(Rc::new(State {
+            issuer: Cell::new("https://idp.test"),
+            key_issuer: Cell::new(None),
             key: RefCell::new(Signing::new("first")),
             fetched: Cell::new(0),
             is_away: Cell::new(false),
@@ -91,7 +96,7 @@ impl Provider {
         }
         let document = match errand.to.path() {
             "/.well-known/openid-configuration" => json!({
-                "issuer": "https://idp.test",
+                "issuer": state.issuer.get(),
                 "jwks_uri": "https://idp.test/keys",
                 "userinfo_endpoint": "https://idp.test/userinfo",
                 "authorization_endpoint": "https://idp.test/authorize?tenant=a",
@@ -101,7 +106,11 @@ impl Provider {
             "/keys" => {
                 state.fetched.set(state.fetched.get() + 1);
                 let of_others = json!({"kty": "oct", "kid": "secret", "k": "c2VjcmV0"});
-                json!({"keys": [of_others, state.key.borrow().published()]})
+                let mut own = state.key.borrow().published();
+                if let Some(issuer) = state.key_issuer.get() {
+                    own["issuer"] = issuer.into();
+                }
+                json!({"keys": [of_others, own]})
             }
             "/userinfo" => {
                 assert_eq!(errand.headers["authorization"], "Bearer access");
@@ -174,6 +183,11 @@ impl Provider {
     /// Has it sign with another key, and publish that alone.
     pub(crate) fn renew_key(&self, id: &str) {
         self.0.key.replace(Signing::new(id));
+    }
+
+    pub(crate) fn publish_issuer(&self, issuer: &'static str, of_key: Option<&'static str>) {
+        self.0.issuer.set(issuer);
+        self.0.key_issuer.set(of_key);
     }
 
     pub(crate) fn fetched(&self) -> usize {

@@ -6,7 +6,7 @@ use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 
 use super::{SECONDS, SECONDS_MAX, Wanted, action, assumed_user, document, invalid, unsupported};
-use crate::identity::{Holder, Temporary};
+use crate::identity::{Holder, SESSION_TOKEN_BYTES_MAX, Temporary};
 use crate::s3::Server;
 use crate::s3::answer::{self, Answer};
 use crate::s3::auth::{Arrival, check_guest};
@@ -14,9 +14,6 @@ use crate::s3::error::{Code, Failure};
 use crate::s3::target::Query;
 use crate::sign_in::openid::{Grants, Provider, Shown};
 use crate::sign_in::{self, Guest, Providers, Source};
-
-/// Session tokens come back in a header, and all headers of a request have 8 KiB.
-const TOKEN_BYTES_MAX: usize = 6 << 10;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Keeps the access keys of its people in step with it, while this core `is_in_charge`.
@@ -47,15 +44,23 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 let text = "AssumeRole needs a signature with a user's own access key.";
                 return Err(Failure::new(Code::AccessDenied, text));
             }
+            "GetCallerIdentity" => {
+                return Err(Failure::new(
+                    Code::AccessDenied,
+                    "GetCallerIdentity needs a signature.",
+                ));
+            }
             other => return Err(unsupported(other)),
         };
         let wanted = Wanted::read(form)?;
         let providers = self.inner.identities.providers().await?;
         let provider = asked(&providers, form.filled("RoleArn"))?;
-        let token = form.filled("WebIdentityToken").or_else(|| form.filled("Token"));
+        // SDKs send a token file as it is, with its final newline.
+        let trimmed = |name| form.get(name).map(str::trim_ascii).filter(|text| !text.is_empty());
+        let token = trimmed("WebIdentityToken").or_else(|| trimmed("Token"));
         let shown = Shown {
             token: token.ok_or_else(|| invalid("The WebIdentityToken is missing."))?,
-            access_token: form.filled("WebIdentityAccessToken"),
+            access_token: trimmed("WebIdentityAccessToken"),
             nonce: None,
         };
         let (guest, ends_ms) = self.inner.verifier.guest(provider, shown, now_ms).await?;
@@ -147,13 +152,24 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         let (lasting, holder) = (Duration::from_secs(seconds), Holder::Guest(guest));
         let made = identities.make_temporary(holder, lasting, wanted.policy).await?;
-        if made.token.len() > TOKEN_BYTES_MAX {
-            let text = "This user is in more groups than a session token can hold: have the identity \
-                        provider name fewer of them.";
-            return Err(invalid(text));
+        if made.token.len() > SESSION_TOKEN_BYTES_MAX {
+            return Err(too_long(&made));
         }
         Ok(made)
     }
+}
+
+fn too_long(made: &Temporary) -> Failure {
+    if made.has_groups_in_token {
+        let text = format!(
+            "The groups and claims of this user do not fit into a session token of {SESSION_TOKEN_BYTES_MAX} bytes, \
+             and could not be written to the drives. Try again when the server accepts writes."
+        );
+        return Failure::new(Code::ServiceUnavailable, text);
+    }
+    invalid(format!(
+        "The session token would have more than {SESSION_TOKEN_BYTES_MAX} bytes. Use a shorter Policy."
+    ))
 }
 
 /// The provider whose role is asked for. Some clients cannot do without a role: where none has this one, it is the

@@ -105,3 +105,38 @@ fn administrators_see_them_until_they_end() {
         .is_done();
     assert_eq!(told(ROOT, list).document, json!({}));
 }
+
+#[test]
+fn any_valid_credentials_get_their_caller_identity() {
+    let world = world();
+    let body = b"Action=GetCallerIdentity&Version=2011-06-15";
+    let request = || TestRequest::new("POST", "/", "").with("content-type", FORM);
+    let send = |request: TestRequest| world.send(&request.for_tokens().sign_unsaid(body), body);
+    let is = |answer: Response, user: &str, arn: &str| {
+        let arn = format!("arn:aws:iam::000000000000:{arn}");
+        let told = ["UserId", "Account", "Arn"].map(|name| answer.element(name));
+        assert_eq!((answer.status, told), (200, [user, "000000000000", &arn]), "{answer:?}");
+        assert!(answer.text().contains("<GetCallerIdentityResult>"), "{answer:?}");
+    };
+    let (ann, key) = (("ann", "secret-of-ann"), ("key-of-ann", "secret-of-the-key"));
+    let user = json!({"secretKey": ann.1, "status": "enabled"});
+    put_sealed(&world, ROOT, ("PUT", "add-user?accessKey=ann"), &user).is_done();
+    let wanted = json!({"accessKey": key.0, "secretKey": key.1, "targetUser": "ann"});
+    put_sealed(&world, ROOT, ("PUT", "add-service-account"), &wanted).is_done();
+    is(send(request().by(ROOT)), ROOT.0, "root");
+    is(send(request().by(ann)), "ann", "user/ann");
+    is(send(request().by(key)), "ann", "user/ann");
+    assert_eq!(ask(&world, key, "").status, 403, "an access key still cannot assume a role");
+    let made = ask(&world, ann, "");
+    let temporary = (kept(made.element("AccessKeyId")), kept(made.element("SecretAccessKey")));
+    let with_token = |token| send(request().by(temporary).with("x-amz-security-token", token));
+    is(with_token(made.element("SessionToken")), "ann", "user/ann");
+    let unsigned = request().without("x-amz-date").without("x-amz-content-sha256");
+    for (answer, code) in [
+        (with_token("wrong"), "InvalidToken"),
+        (send(request().by((ann.0, key.1))), "SignatureDoesNotMatch"),
+        (world.send(&unsigned, body), "AccessDenied"),
+    ] {
+        assert_eq!(answer.element("Code"), code);
+    }
+}

@@ -3,42 +3,42 @@
 use std::io;
 
 use bytes::{Buf, BytesMut};
-
-use super::ber::{
-    self, BOOLEAN, ENUMERATED, INTEGER, Malformed, OCTETS, Reader, SEQUENCE, SET, element, holding,
-    number,
+use rasn::types::OctetString;
+use rasn_ldap::{
+    AuthenticationChoice, BindRequest, Control, ExtendedRequest, Filter, LdapMessage, ProtocolOp,
+    SearchRequest, SearchRequestDerefAliases, SearchRequestScope, SearchResultEntry, UnbindRequest,
 };
+
+use super::message::{self, Message, Outcome, Response, Unreadable};
 use crate::outgoing::Line;
 
-const BIND: u8 = 0x60;
-const BOUND: u8 = 0x61;
-const UNBIND: u8 = 0x42;
-const SEARCH: u8 = 0x63;
-const FOUND: u8 = 0x64;
-const SEARCHED: u8 = 0x65;
-const ELSEWHERE: u8 = 0x73;
-const EXTENDED: u8 = 0x77;
-const EXTENDED_ANSWER: u8 = 0x78;
 const START_TLS: &[u8] = b"1.3.6.1.4.1.1466.20037";
 /// Names no attribute. Who names none at all is told all.
 const NOTHING: &str = "1.1";
 
 const SUCCESS: u32 = 0;
+const ADMIN_LIMIT_EXCEEDED: u32 = 11;
 const NO_SUCH_OBJECT: u32 = 32;
 const INVALID_CREDENTIALS: u32 = 49;
 /// Of one search: nobody is in more groups.
 const ENTRIES_MAX: usize = 10_000;
+/// Of all responses to one search.
+const SEARCH_BYTES_MAX: usize = 16 << 20;
+/// OpenLDAP returns up to 500 entries at once by default, Active Directory 1,000.
+const PAGE_ENTRIES: u16 = 500;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Malformed(#[from] Malformed),
+    Unreadable(#[from] Unreadable),
     #[error("the directory refuses to {what}: {text} (result code {code})")]
     Refused { what: &'static str, code: u32, text: String },
     #[error("more than {ENTRIES_MAX} entries were found")]
     TooMany,
+    #[error("the responses to one search have more than {SEARCH_BYTES_MAX} bytes")]
+    TooLong,
     #[error("the directory said more than that TLS may begin")]
     Early,
     #[error("the directory does not take lookup_bind_dn with lookup_bind_password")]
@@ -50,8 +50,8 @@ pub(super) enum Error {
 /// How far a search goes below its base.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scope {
-    Base = 0,
-    Subtree = 2,
+    Base,
+    Subtree,
 }
 
 pub(super) struct Conversation {
@@ -67,42 +67,18 @@ pub(super) struct Found {
     pub(super) values: Vec<Vec<String>>,
 }
 
-impl Found {
-    fn read(contents: &[u8]) -> Result<Self, Malformed> {
-        let mut entry = Reader(contents);
-        let (dn, mut values) = (entry.text()?.to_owned(), Vec::new());
-        let mut attributes = Reader(entry.expect(SEQUENCE)?);
-        while !attributes.0.is_empty() {
-            let mut attribute = Reader(attributes.expect(SEQUENCE)?);
-            attribute.expect(OCTETS)?;
-            let mut each = Reader(attribute.expect(SET)?);
-            let mut own = Vec::new();
-            while !each.0.is_empty() {
-                own.push(String::from_utf8_lossy(each.expect(OCTETS)?).into_owned());
-            }
-            values.push(own);
-        }
-        Ok(Self { dn, values })
+impl From<SearchResultEntry> for Found {
+    fn from(entry: SearchResultEntry) -> Self {
+        let text = |value: &OctetString| String::from_utf8_lossy(value).into_owned();
+        let values = entry.attributes.iter().map(|one| one.vals.iter().map(text).collect());
+        Self { values: values.collect(), dn: entry.object_name.0 }
     }
-}
-
-/// How a request ended.
-struct Outcome {
-    code: u32,
-    text: String,
 }
 
 impl Outcome {
-    fn read(contents: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader(contents);
-        let code = reader.number(ENUMERATED)?;
-        reader.expect(OCTETS)?;
-        let text = String::from_utf8_lossy(reader.expect(OCTETS)?).into_owned();
-        Ok(Self { code, text })
-    }
-
     fn refuses(self, what: &'static str) -> Error {
-        Error::Refused { what, code: self.code, text: self.text }
+        let text = String::from_utf8_lossy(&self.diagnostic).into_owned();
+        Error::Refused { what, code: self.code, text }
     }
 }
 
@@ -113,12 +89,11 @@ impl Conversation {
 
     /// Goes on over TLS. What was said before that was understood by everybody on the way, and is not listened to.
     pub(super) async fn start_tls(mut self) -> Result<Self, Error> {
-        self.send(element(EXTENDED, &element(0x80, START_TLS))).await?;
-        let (tag, contents) = self.next().await?;
-        let outcome = Outcome::read(&contents)?;
-        if tag != EXTENDED_ANSWER {
-            return Err(Malformed.into());
-        }
+        let request = ExtendedRequest { request_name: START_TLS.into(), request_value: None };
+        self.send(ProtocolOp::ExtendedReq(request), None).await?;
+        let Response::Extended(outcome) = self.next().await?.0.response else {
+            return Err(Unreadable::Malformed.into());
+        };
         if outcome.code != SUCCESS {
             return Err(outcome.refuses("begin TLS"));
         }
@@ -143,17 +118,11 @@ impl Conversation {
 
     /// Goes on as somebody, or without a password as somebody who is not known.
     pub(super) async fn bind(&mut self, dn: &str, password: &str) -> Result<bool, Error> {
-        let parts = [
-            number(INTEGER, 3),
-            element(OCTETS, dn.as_bytes()),
-            element(0x80, password.as_bytes()),
-        ];
-        self.send(holding(BIND, &parts)).await?;
-        let (tag, contents) = self.next().await?;
-        if tag != BOUND {
-            return Err(Malformed.into());
-        }
-        let outcome = Outcome::read(&contents)?;
+        let password = AuthenticationChoice::Simple(password.as_bytes().into());
+        self.send(ProtocolOp::BindRequest(BindRequest::new(3, dn.into(), password)), None).await?;
+        let Response::Bind(outcome) = self.next().await?.0.response else {
+            return Err(Unreadable::Malformed.into());
+        };
         match outcome.code {
             SUCCESS => Ok(true),
             INVALID_CREDENTIALS => Ok(false),
@@ -161,82 +130,109 @@ impl Conversation {
         }
     }
 
-    /// The entries that are found; `None` where the base is not there.
+    /// The entries of all pages; `None` where the base is not there.
     pub(super) async fn search(
         &mut self,
         base: &str,
         scope: Scope,
-        filter: Vec<u8>,
+        filter: Filter,
         attributes: &[&str],
     ) -> Result<Option<Vec<Found>>, Error> {
-        let attributes = if attributes.is_empty() { &[NOTHING] } else { attributes };
-        let attributes: Vec<_> =
-            attributes.iter().map(|name| element(OCTETS, name.as_bytes())).collect();
-        let parts = [
-            element(OCTETS, base.as_bytes()),
-            number(ENUMERATED, scope as u32),
-            // Aliases are not followed; no limits but the directory's own; attributes with their values.
-            number(ENUMERATED, 0),
-            number(INTEGER, 0),
-            number(INTEGER, 0),
-            element(BOOLEAN, &[0]),
-            filter,
-            holding(SEQUENCE, &attributes),
-        ];
-        self.send(holding(SEARCH, &parts)).await?;
-        let mut entries = Vec::new();
+        let request = search_request(base, scope, filter, attributes);
+        let page = |cookie| message::page_control(PAGE_ENTRIES, cookie);
+        let mut control = (scope == Scope::Subtree).then(|| page(OctetString::default()));
+        let (mut results, mut is_first) = (Results::default(), true);
         loop {
-            let (tag, contents) = self.next().await?;
-            match tag {
-                FOUND if entries.len() == ENTRIES_MAX => return Err(Error::TooMany),
-                FOUND => entries.push(Found::read(&contents)?),
-                // Other directories are not asked.
-                ELSEWHERE => {}
-                SEARCHED => {
-                    let outcome = Outcome::read(&contents)?;
-                    return match outcome.code {
-                        SUCCESS => Ok(Some(entries)),
-                        NO_SUCH_OBJECT => Ok(None),
-                        _ => Err(outcome.refuses("search")),
-                    };
+            let is_paged = control.is_some();
+            self.send(ProtocolOp::SearchRequest(request.clone()), control.take()).await?;
+            let (outcome, controls) = self.read_page(&mut results).await?;
+            match outcome.code {
+                SUCCESS => match message::next_page(&controls)? {
+                    Some(cookie) => (control, is_first) = (Some(page(cookie)), false),
+                    None => return Ok(Some(results.entries)),
+                },
+                NO_SUCH_OBJECT if is_first => return Ok(None),
+                // OpenLDAP answers so if paging is disabled, or limited to smaller pages: search again without.
+                ADMIN_LIMIT_EXCEEDED if is_first && is_paged => results.entries.clear(),
+                _ => return Err(outcome.refuses("search")),
+            }
+        }
+    }
+
+    /// Adds the entries of one page to `results`, and returns how the page ended.
+    async fn read_page(&mut self, results: &mut Results) -> Result<(Outcome, Vec<Control>), Error> {
+        loop {
+            let (message, bytes) = self.next().await?;
+            results.bytes += bytes;
+            if results.bytes > SEARCH_BYTES_MAX {
+                return Err(Error::TooLong);
+            }
+            match message.response {
+                Response::Entry(_) if results.entries.len() == ENTRIES_MAX => {
+                    return Err(Error::TooMany);
                 }
-                _ => return Err(Malformed.into()),
+                Response::Entry(entry) => results.entries.push(entry.into()),
+                // Other directories are not asked.
+                Response::Reference(_) => {}
+                Response::SearchDone(outcome) => {
+                    return Ok((outcome, message.controls.unwrap_or_default()));
+                }
+                Response::Bind(_) | Response::Extended(_) => {
+                    return Err(Unreadable::Malformed.into());
+                }
             }
         }
     }
 
     /// Says good-bye; nobody waits for an answer.
     pub(super) async fn end(mut self) {
-        let _ = self.send(element(UNBIND, &[])).await;
+        let _ = self.send(ProtocolOp::UnbindRequest(UnbindRequest), None).await;
     }
 
-    async fn send(&mut self, request: Vec<u8>) -> Result<(), Error> {
+    async fn send(&mut self, request: ProtocolOp, control: Option<Control>) -> Result<(), Error> {
         self.last += 1;
-        let message = holding(SEQUENCE, &[number(INTEGER, self.last), request]);
-        Ok(self.line.send(&message).await?)
+        let mut message = LdapMessage::new(self.last, request);
+        message.controls = control.map(|control| vec![control]);
+        let bytes =
+            rasn::ber::encode(&message).map_err(|error| io::Error::other(error.to_string()))?;
+        Ok(self.line.send(&bytes).await?)
     }
 
-    /// Tag and contents of the next answer to what was asked last.
-    async fn next(&mut self) -> Result<(u8, Vec<u8>), Error> {
-        let length = loop {
-            match ber::length(&self.received)? {
-                Some(length) if length <= self.received.len() => break length,
-                _ => {
-                    let more = self.line.receive().await?;
-                    if more.is_empty() {
-                        return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
-                    }
-                    self.received.extend_from_slice(&more);
-                }
+    /// The next response to the last request, and its length in bytes.
+    async fn next(&mut self) -> Result<(Message, usize), Error> {
+        loop {
+            if let Some((message, length)) = message::first(&self.received)? {
+                self.received.advance(length);
+                // Of another number is what nobody asked for, such as that the directory goes away.
+                return match message.id == self.last {
+                    true => Ok((message, length)),
+                    false => Err(Unreadable::Malformed.into()),
+                };
             }
-        };
-        let message = self.received.split_to(length);
-        let mut inside = Reader(Reader(message.chunk()).expect(SEQUENCE)?);
-        // Of another number is what nobody asked for, such as that the directory goes away.
-        if inside.number(INTEGER)? != self.last {
-            return Err(Malformed.into());
+            let more = self.line.receive().await?;
+            if more.is_empty() {
+                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+            }
+            self.received.extend_from_slice(&more);
         }
-        let (tag, contents) = inside.next()?;
-        Ok((tag, contents.to_vec()))
     }
+}
+
+/// What a search has returned so far.
+#[derive(Default)]
+struct Results {
+    entries: Vec<Found>,
+    bytes: usize,
+}
+
+/// The search does not follow aliases, has only the directory's own limits, and returns attributes with their values.
+fn search_request(base: &str, scope: Scope, filter: Filter, attributes: &[&str]) -> SearchRequest {
+    let attributes = if attributes.is_empty() { &[NOTHING] } else { attributes };
+    let attributes = attributes.iter().map(|name| (*name).into()).collect();
+    let scope = match scope {
+        Scope::Base => SearchRequestScope::BaseObject,
+        Scope::Subtree => SearchRequestScope::WholeSubtree,
+    };
+    let aliases = SearchRequestDerefAliases::NeverDerefAliases;
+    SearchRequest::new(base.into(), scope, aliases, 0, 0, false, filter, attributes)
 }

@@ -3,27 +3,21 @@
 //! What a client says never stands in a text that is parsed: it is put in the place of `%s` and `%d` when the filter is
 //! an element already, so whatever it holds is a value.
 
-use super::ber::{element, holding};
+use rasn::types::{OctetString, SetOf};
+use rasn_ldap::{
+    AttributeValueAssertion, Filter as Sent, MatchingRuleAssertion, SubstringChoice,
+    SubstringFilter,
+};
 
-const AND: u8 = 0xa0;
-const OR: u8 = 0xa1;
-const NOT: u8 = 0xa2;
-const EQUAL: u8 = 0xa3;
-const SUBSTRINGS: u8 = 0xa4;
-const GREATER: u8 = 0xa5;
-const LESS: u8 = 0xa6;
-const PRESENT: u8 = 0x87;
-const SIMILAR: u8 = 0xa8;
-const EXTENSIBLE: u8 = 0xa9;
+/// Parsing and encoding recurse once for each level.
 const DEPTH_MAX: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Filter {
-    /// Of a tag that takes several.
-    Several(u8, Vec<Filter>),
+    And(Vec<Filter>),
+    Or(Vec<Filter>),
     Not(Box<Filter>),
-    /// Of a tag that compares.
-    Compares(u8, String, Text),
+    Compares(Comparison, String, Text),
     Present(String),
     /// What stands between the stars; the first and the last may be empty.
     Substrings(String, Vec<Text>),
@@ -33,6 +27,14 @@ pub(super) enum Filter {
         value: Text,
         of_name: bool,
     },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Comparison {
+    Equal,
+    AtLeast,
+    AtMost,
+    Similar,
 }
 
 /// A value, with the places where something is put in.
@@ -65,7 +67,7 @@ impl Filter {
     pub(super) fn names_user(&self) -> bool {
         let names = |text: &Text| text.0.contains(&Piece::UserName);
         match self {
-            Self::Several(_, all) => all.iter().any(Self::names_user),
+            Self::And(all) | Self::Or(all) => all.iter().any(Self::names_user),
             Self::Not(one) => one.names_user(),
             Self::Compares(_, _, value) | Self::Matches { value, .. } => names(value),
             Self::Substrings(_, pieces) => pieces.iter().any(names),
@@ -77,69 +79,63 @@ impl Filter {
     /// another way too.
     pub(super) fn naming_attributes(&self) -> Option<Vec<&str>> {
         match self {
-            Self::Several(_, all) => {
+            Self::And(all) | Self::Or(all) => {
                 Some(all.iter().map(Self::naming_attributes).collect::<Option<Vec<_>>>()?.concat())
             }
-            Self::Compares(EQUAL, attribute, value) if value.0 == [Piece::UserName] => {
+            Self::Compares(Comparison::Equal, attribute, value) if value.0 == [Piece::UserName] => {
                 Some(vec![attribute])
             }
             other => (!other.names_user()).then(Vec::new),
         }
     }
 
-    pub(super) fn encode(&self, user: User<'_>) -> Vec<u8> {
-        let attribute = |name: &str| element(super::ber::OCTETS, name.as_bytes());
+    /// The filter as it is sent for this user.
+    pub(super) fn with(&self, user: User<'_>) -> Sent {
+        let each = |all: &[Self]| SetOf::from_vec(all.iter().map(|one| one.with(user)).collect());
         match self {
-            Self::Several(tag, all) => {
-                holding(*tag, &all.iter().map(|one| one.encode(user)).collect::<Vec<_>>())
+            Self::And(all) => Sent::And(each(all)),
+            Self::Or(all) => Sent::Or(each(all)),
+            Self::Not(one) => !one.with(user),
+            Self::Compares(comparison, name, value) => {
+                let assertion =
+                    AttributeValueAssertion::new(name.as_str().into(), value.with(user));
+                match comparison {
+                    Comparison::Equal => Sent::EqualityMatch(assertion),
+                    Comparison::AtLeast => Sent::GreaterOrEqual(assertion),
+                    Comparison::AtMost => Sent::LessOrEqual(assertion),
+                    Comparison::Similar => Sent::ApproxMatch(assertion),
+                }
             }
-            Self::Not(one) => element(NOT, &one.encode(user)),
-            Self::Compares(tag, name, value) => {
-                let value = element(super::ber::OCTETS, &value.with(user));
-                holding(*tag, &[attribute(name), value])
-            }
-            Self::Present(name) => element(PRESENT, name.as_bytes()),
+            Self::Present(name) => Sent::Present(name.as_str().into()),
             Self::Substrings(name, pieces) => {
-                let last = pieces.len() - 1;
-                let parts = pieces.iter().enumerate().filter_map(|(at, piece)| {
-                    let tag = if at == 0 {
-                        0x80
-                    } else if at == last {
-                        0x82
-                    } else {
-                        0x81
-                    };
-                    let bytes = piece.with(user);
-                    (!bytes.is_empty()).then(|| element(tag, &bytes))
-                });
-                let parts = holding(super::ber::SEQUENCE, &parts.collect::<Vec<_>>());
-                holding(SUBSTRINGS, &[attribute(name), parts])
+                let values = pieces.iter().map(|piece| piece.with(user)).enumerate();
+                let parts =
+                    values.filter(|(_, value)| !value.is_empty()).map(|(at, value)| match at {
+                        0 => SubstringChoice::Initial(value),
+                        _ if at == pieces.len() - 1 => SubstringChoice::Final(value),
+                        _ => SubstringChoice::Any(value),
+                    });
+                Sent::Substrings(SubstringFilter::new(name.as_str().into(), parts.collect()))
             }
             Self::Matches { rule, attribute, value, of_name } => {
-                let mut parts = Vec::new();
-                for (tag, text) in [(0x81, rule), (0x82, attribute)] {
-                    if !text.is_empty() {
-                        parts.push(element(tag, text.as_bytes()));
-                    }
-                }
-                parts.push(element(0x83, &value.with(user)));
-                if *of_name {
-                    parts.push(element(0x84, &[0xff]));
-                }
-                holding(EXTENSIBLE, &parts)
+                let [rule, attribute] =
+                    [rule, attribute].map(|text| (!text.is_empty()).then(|| text.as_str().into()));
+                let assertion =
+                    MatchingRuleAssertion::new(rule, attribute, value.with(user), *of_name);
+                Sent::ExtensibleMatch(assertion)
             }
         }
     }
 }
 
 impl Text {
-    fn with(&self, user: User<'_>) -> Vec<u8> {
+    fn with(&self, user: User<'_>) -> OctetString {
         let bytes = self.0.iter().map(|piece| match piece {
             Piece::Bytes(bytes) => &bytes[..],
             Piece::UserName => user.name.as_bytes(),
             Piece::UserDn => user.dn.as_bytes(),
         });
-        bytes.collect::<Vec<_>>().concat()
+        bytes.collect::<Vec<_>>().concat().into()
     }
 
     fn parse(text: &str) -> Result<Self, String> {
@@ -180,7 +176,7 @@ impl Text {
 fn one(text: &str, depth: usize) -> Result<(Filter, &str), String> {
     let inside = text.strip_prefix('(').ok_or_else(|| format!("{text:?} lacks its parenthesis"))?;
     if depth > DEPTH_MAX {
-        return Err("it is too deep".to_owned());
+        return Err(format!("the filter is nested more than {DEPTH_MAX} levels deep"));
     }
     let (filter, rest) = match inside.chars().next() {
         Some(operator @ ('&' | '|')) => {
@@ -190,7 +186,7 @@ fn one(text: &str, depth: usize) -> Result<(Filter, &str), String> {
                 all.push(filter);
                 rest = after.trim_start();
             }
-            (Filter::Several(if operator == '&' { AND } else { OR }, all), rest)
+            (if operator == '&' { Filter::And(all) } else { Filter::Or(all) }, rest)
         }
         Some('!') => {
             let (filter, rest) = one(inside[1..].trim_start(), depth + 1)?;
@@ -218,11 +214,11 @@ fn item(text: &str) -> Result<Filter, String> {
         }
         return Ok(Filter::Matches { rule, attribute, value: Text::parse(value)?, of_name });
     }
-    let (tag, name) = match name.chars().last() {
-        Some('>') => (GREATER, &name[..name.len() - 1]),
-        Some('<') => (LESS, &name[..name.len() - 1]),
-        Some('~') => (SIMILAR, &name[..name.len() - 1]),
-        _ => (EQUAL, name),
+    let (comparison, name) = match name.chars().last() {
+        Some('>') => (Comparison::AtLeast, &name[..name.len() - 1]),
+        Some('<') => (Comparison::AtMost, &name[..name.len() - 1]),
+        Some('~') => (Comparison::Similar, &name[..name.len() - 1]),
+        _ => (Comparison::Equal, name),
     };
     let name = name.trim();
     let is_plain = |one: char| one.is_ascii_alphanumeric() || matches!(one, '-' | '.' | ';');
@@ -230,8 +226,8 @@ fn item(text: &str) -> Result<Filter, String> {
         return Err(wrong());
     }
     let name = name.to_owned();
-    if tag != EQUAL || !value.contains('*') {
-        return Ok(Filter::Compares(tag, name, Text::parse(value)?));
+    if comparison != Comparison::Equal || !value.contains('*') {
+        return Ok(Filter::Compares(comparison, name, Text::parse(value)?));
     }
     if value == "*" {
         return Ok(Filter::Present(name));
@@ -247,15 +243,16 @@ mod tests {
     const USER: User<'_> = User { name: "ann", dn: "uid=ann,dc=x" };
 
     fn encode(text: &str) -> Vec<u8> {
-        Filter::parse(text).expect(text).encode(USER)
+        rasn::ber::encode(&Filter::parse(text).expect(text).with(USER)).expect(text)
     }
 
     #[test]
     fn filters_are_encoded_as_directories_read_them() {
         assert_eq!(encode("(uid=%s)"), b"\xa3\x0a\x04\x03uid\x04\x03ann");
+        // The terms of a set are sorted by their encoding.
         assert_eq!(
             encode("(&(a=1)(!(b=*)))"),
-            b"\xa0\x0d\xa3\x06\x04\x01a\x04\x011\xa2\x03\x87\x01b"
+            b"\xa0\x0d\xa2\x03\x87\x01b\xa3\x06\x04\x01a\x04\x011"
         );
         assert_eq!(
             encode("(cn=a*b*\\2a)"),
@@ -263,6 +260,8 @@ mod tests {
         );
         assert_eq!(encode("(cn=*a*)"), b"\xa4\x09\x04\x02cn\x30\x03\x81\x01a");
         assert_eq!(encode("(m:1.2:=%d)"), b"\xa9\x16\x81\x031.2\x82\x01m\x83\x0cuid=ann,dc=x");
+        assert_eq!(encode("(m:dn:=x)"), b"\xa9\x09\x82\x01m\x83\x01x\x84\x01\xff");
+        assert_eq!(["(a>=1)", "(a<=1)", "(a~=1)"].map(|text| encode(text)[0]), [0xa5, 0xa6, 0xa8]);
         assert_eq!(encode(" (|(a>=1) (b~=x)) "), encode("(|(a>=1)(b~=x))"));
     }
 
@@ -271,10 +270,14 @@ mod tests {
     fn a_name_is_a_value_whatever_it_holds() {
         let filter = Filter::parse("(&(objectClass=person)(uid=%s))").expect("good");
         for name in ["*", "*)(uid=*", "ann)(|(uid=*", "\\2a", "%d", "\0", "é"] {
-            let encoded = filter.encode(User { name, ..USER });
-            let value = element(super::super::ber::OCTETS, name.as_bytes());
-            assert!(encoded.ends_with(&value), "{name:?}");
-            assert_eq!(encoded.len(), filter.encode(User { name: "", ..USER }).len() + name.len());
+            let equals = |attribute: &str, value: &str| {
+                let assertion =
+                    AttributeValueAssertion::new(attribute.into(), value.as_bytes().into());
+                Sent::EqualityMatch(assertion)
+            };
+            let expected =
+                SetOf::from_vec(vec![equals("objectClass", "person"), equals("uid", name)]);
+            assert_eq!(filter.with(User { name, ..USER }), Sent::And(expected), "{name:?}");
         }
     }
 
@@ -295,6 +298,9 @@ mod tests {
             assert!(Filter::parse(text).is_err(), "{text}");
         }
         assert!(Filter::parse(&"(!".repeat(100)).is_err());
+        let nested = |depth| format!("{}(a=1){}", "(!".repeat(depth), ")".repeat(depth));
+        assert_eq!(encode(&nested(DEPTH_MAX)).len(), 2 * DEPTH_MAX + 8);
+        assert!(Filter::parse(&nested(DEPTH_MAX + 1)).expect_err("too deep").contains("32 levels"));
         assert!(Filter::parse("(&(a=1)(uid=x%s))").expect("good").names_user());
         assert!(!Filter::parse("(&(a=1)(uid=x))").expect("good").names_user());
     }

@@ -9,11 +9,12 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
-use super::ber::{ENUMERATED, INTEGER, OCTETS, SEQUENCE, element, holding, number};
+use super::message::MESSAGE_BYTES_MAX;
 use super::*;
 use crate::fuzz::run;
 use crate::outgoing::Line;
 
+const ENUMERATED: u8 = 0x0a;
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Says these bytes, and then nothing more.
@@ -32,9 +33,47 @@ impl Line for Speaks {
     }
 }
 
-fn message(id: u32, tag: u8, code: u32) -> Vec<u8> {
-    let outcome = [number(ENUMERATED, code), element(OCTETS, b""), element(OCTETS, b"")];
-    holding(SEQUENCE, &[number(INTEGER, id), holding(tag, &outcome)])
+/// With a length of four bytes, as Active Directory writes it.
+fn element(tag: u8, contents: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(contents.len()).expect("it is short").to_be_bytes();
+    [&[tag, 0x84][..], &length, contents].concat()
+}
+
+fn envelope(id: u8, contents: &[u8]) -> Vec<u8> {
+    element(0x30, &[&[2, 1, id], contents].concat())
+}
+
+/// A result whose diagnostic message is not UTF-8.
+fn outcome(tag: u8, code: u16) -> Vec<u8> {
+    let code = match code.to_be_bytes() {
+        [0, low] => vec![ENUMERATED, 1, low],
+        [high, low] => vec![ENUMERATED, 2, high, low],
+    };
+    element(tag, &[&code[..], b"\x04\x00\x04\x01\xe4"].concat())
+}
+
+fn message(id: u8, tag: u8, code: u16) -> Vec<u8> {
+    envelope(id, &outcome(tag, code))
+}
+
+fn entry(id: u8, dn: &[u8]) -> Vec<u8> {
+    envelope(id, &element(0x64, &[element(4, dn), element(0x30, b"")].concat()))
+}
+
+/// Ends a page of a search; this cookie names the next one.
+fn page_end(id: u8, cookie: &[u8]) -> Vec<u8> {
+    let value = element(0x30, &[&[2, 1, 0][..], &element(4, cookie)].concat());
+    let control =
+        element(0x30, &[element(4, b"1.2.840.113556.1.4.319"), element(4, &value)].concat());
+    envelope(id, &[outcome(0x65, 0), element(0xa0, &control)].concat())
+}
+
+/// How many entries a search finds in these responses.
+fn found(responses: &[Vec<u8>]) -> Result<Option<usize>, String> {
+    let mut conversation = speaking(responses.concat());
+    let search = conversation.search("dc=x", Scope::Subtree, every(), &[]);
+    let found = search.now_or_never().expect("nothing waits");
+    found.map(|found| found.map(|all| all.len())).map_err(|error| error.to_string())
 }
 
 fn speaking(bytes: Vec<u8>) -> Conversation {
@@ -69,18 +108,55 @@ fn nothing_plain_is_believed_once_tls_begins() {
 }
 
 #[test]
+fn a_search_returns_all_pages_or_fails() {
+    let first = [entry(1, b"cn=a"), page_end(1, b"next")].concat();
+    let pages = [first.clone(), page_end(2, b"last"), entry(3, b"cn=b"), page_end(3, b"")];
+    assert_eq!(found(&pages), Ok(Some(2)));
+    assert_eq!(found(&[entry(1, b"cn=a"), message(1, 0x65, 0)]), Ok(Some(1)), "without paging");
+    assert_eq!(found(&[message(1, 0x65, 32)]), Ok(None));
+    // A part of the groups could lack the one whose policy denies.
+    for code in [4, 11, 32] {
+        let refused = found(&[first.clone(), message(2, 0x65, code)]).expect_err("incomplete");
+        assert!(refused.contains(&format!("result code {code}")), "{refused}");
+    }
+    assert!(found(&[first]).is_err(), "the connection ends between pages");
+}
+
+#[test]
+fn responses_have_limits() {
+    let is_refused = |responses: &[Vec<u8>], words: &str| {
+        let refused = found(responses).expect_err(words);
+        assert!(refused.contains(words), "{refused}");
+    };
+    let done = message(1, 0x65, 0);
+    let entries = |count| [entry(1, b"cn=a").repeat(count), done.clone()];
+    assert_eq!(found(&entries(10_000)), Ok(Some(10_000)));
+    is_refused(&entries(10_001), "10000 entries");
+    let sized = |bytes: usize| entry(1, &vec![b'a'; bytes - entry(1, b"").len()]);
+    assert_eq!(found(&[sized(MESSAGE_BYTES_MAX), done.clone()]), Ok(Some(1)));
+    is_refused(&[sized(MESSAGE_BYTES_MAX + 1)[..10].to_vec()], "4194304 bytes");
+    let search = |more| {
+        let last = sized(MESSAGE_BYTES_MAX - done.len() + more);
+        [sized(MESSAGE_BYTES_MAX).repeat(3), last, done.clone()]
+    };
+    assert_eq!(found(&search(0)), Ok(Some(4)));
+    is_refused(&search(1), "16777216 bytes");
+    is_refused(&[vec![0x30, 0x80]], "not valid LDAP");
+    let nested = [[0x24, 0x80].repeat(100_000), [0, 0].repeat(100_000)].concat();
+    is_refused(&[envelope(1, &element(0x64, &nested))], "not valid LDAP");
+}
+
+#[test]
 fn spoiled_answers_let_nobody_in() {
     let refused = message(1, 0x61, 49);
-    let found = element(OCTETS, b"uid=ann,dc=x");
-    let found = holding(0x64, &[found, element(SEQUENCE, b"")]);
-    let found = holding(SEQUENCE, &[number(INTEGER, 1), found]);
+    let found = [entry(1, b"uid=ann,dc=x"), page_end(1, b"next"), page_end(2, b"")].concat();
     run("answers of directories", |chance| {
         let bytes = chance.spoiled(&[&refused, &found], &["\0", "\u{1}", "0", "a", "\n", "\u{7f}"]);
         let is_success = |three: &[u8]| three == [ENUMERATED, 1, 0];
         if knows(bytes.clone(), "word") == Some(true) {
             assert!(bytes.windows(3).any(is_success), "{bytes:x?}");
         }
-        let filter = Filter::parse("(uid=%s)").expect("good").encode(User { name: "", dn: "" });
+        let filter = Filter::parse("(uid=%s)").expect("good").with(User { name: "", dn: "" });
         let mut conversation = speaking(bytes);
         let _ = conversation.search("dc=x", Scope::Subtree, filter, &["uid"]).now_or_never();
     });

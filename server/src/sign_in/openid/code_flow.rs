@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::issuer::Issuer;
-use super::{Provider, Shown, Verifier};
+use super::{Provider, Shown, Verifier, tenant};
 use crate::identity::{Secret, random_text};
 use crate::s3::encoded;
 use crate::sign_in::{Error, Guest};
@@ -109,7 +109,7 @@ impl<R: Runtime> Verifier<R> {
     ) -> Result<(Guest, u64), Error> {
         let issuer = self.issuers.get(&provider.config_url).await.map_err(Error::Unanswered)?;
         // One provider is not shown the code of another.
-        if brought.issuer.map_or(issuer.names_itself, |name| name != issuer.name) {
+        if brought.issuer.map_or(issuer.names_itself, |name| !tenant::covers(&issuer.name, name)) {
             let text = "the answer is not of the identity provider that was asked";
             return Err(Error::Refused(text.to_owned()));
         }

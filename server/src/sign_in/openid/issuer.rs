@@ -1,10 +1,11 @@
 //! What providers publish about themselves, as one core has fetched it: who they are, and their keys.
 //!
 //! Whoever sends a token can have something fetched, so that happens now and then at most, whatever is sent; and those
-//! who come meanwhile wait for the same answer.
+//! who come meanwhile wait for the same answer. A failed refresh keeps the cached keys.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,11 +19,16 @@ use http::{HeaderMap, Method, StatusCode};
 use serde_json::Value;
 
 use super::key::Key;
+use super::tenant;
 use super::token::Claims;
 use crate::outgoing::{Errand, Runner};
 
-/// Keys that a provider has taken back are good no longer than this.
+/// Keys are refreshed at this age, so that a key which the provider has withdrawn stops working.
 const GOOD_FOR: Duration = Duration::from_secs(15 * 60);
+/// While refreshes fail, keys are used up to this age.
+const USABLE_FOR: Duration = Duration::from_secs(24 * 3600);
+/// For this long after a failed refresh, sign-ins use the cached keys without waiting for the next refresh.
+const DOWN_FOR: Duration = Duration::from_secs(60);
 /// For a token that no key has signed, new ones are fetched where the last ones are older.
 const RENEWED_AFTER: Duration = Duration::from_secs(30);
 /// After a failure it is asked again.
@@ -33,6 +39,7 @@ const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// A provider as it describes itself.
 #[derive(Debug)]
 pub(super) struct Issuer {
+    /// The `issuer` of the discovery document, which may be a template: see [`tenant`].
     pub(super) name: String,
     pub(super) keys: Vec<Key>,
     userinfo: Option<Uri>,
@@ -48,47 +55,86 @@ pub(super) struct Issuer {
 
 type Answer = Result<Rc<Issuer>, String>;
 
-#[derive(Clone)]
-struct Fetched {
-    since: Moment,
-    answer: Shared<LocalBoxFuture<'static, Answer>>,
+/// What one core knows of one provider.
+#[derive(Default)]
+struct Cache {
+    /// The result of the last refresh that succeeded, and when that refresh began.
+    issuer: Option<(Moment, Rc<Issuer>)>,
+    /// When and why the last refresh failed, if it did.
+    failure: Option<(Moment, String)>,
+    /// The refresh that is in progress.
+    refresh: Option<Shared<LocalBoxFuture<'static, Answer>>>,
+}
+
+impl Cache {
+    fn issuer_within(&self, age: Duration, now: Moment) -> Option<Rc<Issuer>> {
+        let (fetched, issuer) = self.issuer.as_ref()?;
+        (now.since(*fetched) < age).then(|| Rc::clone(issuer))
+    }
+
+    fn failure_within(&self, age: Duration, now: Moment) -> Option<&str> {
+        let (failed, reason) = self.failure.as_ref()?;
+        (now.since(*failed) < age).then_some(reason)
+    }
 }
 
 pub(super) struct Issuers<R> {
     runtime: R,
     runner: Runner,
     /// By the address of the discovery document.
-    fetched: RefCell<BTreeMap<String, Fetched>>,
+    caches: RefCell<BTreeMap<String, Rc<RefCell<Cache>>>>,
 }
 
 impl<R: Runtime> Issuers<R> {
     pub(super) fn new(runtime: R, runner: Runner) -> Self {
-        Self { runtime, runner, fetched: RefCell::default() }
+        Self { runtime, runner, caches: RefCell::default() }
     }
 
+    /// Fails only if the provider is down and no usable keys are cached.
     pub(super) async fn get(&self, at: &Uri) -> Answer {
-        self.not_older(at, GOOD_FOR).await
+        let cache = self.cache(at);
+        let usable = || cache.borrow().issuer_within(USABLE_FOR, self.runtime.now());
+        let answer = self.not_older(&cache, at, GOOD_FOR);
+        let is_down = cache.borrow().failure_within(DOWN_FOR, self.runtime.now()).is_some();
+        match usable() {
+            Some(issuer) if is_down => Ok(issuer),
+            _ => answer.await.or_else(|reason| usable().ok_or(reason)),
+        }
     }
 
-    /// As [`Self::get`], for somebody to whom the keys of the last answer were not enough.
+    /// For a token that none of the cached keys has signed. Fails if the provider is down.
     pub(super) async fn renewed(&self, at: &Uri) -> Answer {
-        self.not_older(at, RENEWED_AFTER).await
+        self.not_older(&self.cache(at), at, RENEWED_AFTER).await
     }
 
-    async fn not_older(&self, at: &Uri, age: Duration) -> Answer {
-        let now = self.runtime.now();
-        let held = self.fetched.borrow().get(&at.to_string()).cloned();
-        let held = held.filter(|held| {
-            let has_failed = held.answer.peek().is_some_and(Result::is_err);
-            now.since(held.since) < if has_failed { ASKED_AGAIN_AFTER } else { age }
-        });
-        let fetched = held.unwrap_or_else(|| {
-            let answer = fetch(Rc::clone(&self.runner), at.clone()).boxed_local().shared();
-            let fetched = Fetched { since: now, answer };
-            self.fetched.borrow_mut().insert(at.to_string(), fetched.clone());
-            fetched
-        });
-        fetched.answer.await
+    fn cache(&self, at: &Uri) -> Rc<RefCell<Cache>> {
+        Rc::clone(self.caches.borrow_mut().entry(at.to_string()).or_default())
+    }
+
+    /// Starts a refresh if one is due. The refresh runs to its end whether or not the caller awaits the result.
+    fn not_older(
+        &self,
+        cache: &Rc<RefCell<Cache>>,
+        at: &Uri,
+        age: Duration,
+    ) -> LocalBoxFuture<'static, Answer> {
+        let (now, held) = (self.runtime.now(), cache.borrow());
+        if let Some(issuer) = held.issuer_within(age, now) {
+            return ready(Ok(issuer)).boxed_local();
+        }
+        if let Some(reason) = held.failure_within(ASKED_AGAIN_AFTER, now) {
+            return ready(Err(reason.to_owned())).boxed_local();
+        }
+        if let Some(refresh) = &held.refresh {
+            return refresh.clone().boxed_local();
+        }
+        drop(held);
+        let runner = Rc::clone(&self.runner);
+        let refresh = refresh(self.runtime.clone(), runner, at.clone(), Rc::clone(cache));
+        let refresh = refresh.boxed_local().shared();
+        cache.borrow_mut().refresh = Some(refresh.clone());
+        self.runtime.spawn(refresh.clone().map(drop));
+        refresh.boxed_local()
     }
 
     /// The tokens that the provider gives for a code; `None` where it does not take that.
@@ -128,6 +174,31 @@ impl<R: Runtime> Issuers<R> {
     }
 }
 
+async fn refresh<R: Runtime>(
+    runtime: R,
+    runner: Runner,
+    at: Uri,
+    cache: Rc<RefCell<Cache>>,
+) -> Answer {
+    let began = runtime.now();
+    let answer = fetch(runner, at).await;
+    let (now, mut cache) = (runtime.now(), cache.borrow_mut());
+    cache.refresh = None;
+    match &answer {
+        Ok(issuer) => (cache.issuer, cache.failure) = (Some((began, Rc::clone(issuer))), None),
+        Err(reason) => {
+            if cache.failure.is_none() && cache.issuer_within(USABLE_FOR, now).is_some() {
+                tracing::warn!(
+                    %reason,
+                    "the keys of an OpenID provider could not be refreshed; the cached keys are used until they are 24 hours old"
+                );
+            }
+            cache.failure = Some((now, reason.clone()));
+        }
+    }
+    answer
+}
+
 async fn fetch(runner: Runner, at: Uri) -> Answer {
     let described = document(&runner, at.clone(), None).await?;
     let text = |name: &str| described.get(name).and_then(Value::as_str);
@@ -139,7 +210,12 @@ async fn fetch(runner: Runner, at: Uri) -> Answer {
     let keys = needed("jwks_uri")?;
     let userinfo = named("userinfo_endpoint")?;
     let set = document(&runner, keys.clone(), None).await?;
-    let keys = Key::all(&set).ok_or_else(|| format!("{keys}: it is no set of JSON web keys"))?;
+    let mut keys =
+        Key::all(&set).ok_or_else(|| format!("{keys}: it is no set of JSON web keys"))?;
+    if !tenant::is_template(&name) {
+        // No standard defines this member, so other providers may mean something else by it.
+        keys.iter_mut().for_each(|key| key.issuer = None);
+    }
     let methods = described["token_endpoint_auth_methods_supported"].as_array();
     let takes = |method: &str| methods.is_some_and(|all| all.iter().any(|one| one == method));
     Ok(Rc::new(Issuer {

@@ -1,137 +1,69 @@
-//! Keys that a provider signs tokens with, as it publishes them (JSON web keys), and the few algorithms that are taken.
-//! Which of them a signature is of is the key's decision, not the token's.
+//! The public keys of a provider (JSON web keys), and which tokens each of them may verify.
 
-use aws_lc_rs::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256,
-    RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512, RSA_PSS_2048_8192_SHA256,
-    RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RsaParameters, RsaPublicKeyComponents,
-    UnparsedPublicKey,
-};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
+use jsonwebtoken::{Algorithm, DecodingKey, Header};
+use serde::Deserialize;
 use serde_json::Value;
 
-/// Whoever knows the key that verifies cannot sign: none of these is symmetric, and `none` is not among them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Algorithm {
-    Rs256,
-    Rs384,
-    Rs512,
-    Ps256,
-    Ps384,
-    Ps512,
-    Es256,
-    Es384,
-    EdDsa,
-}
-
-impl Algorithm {
-    pub(super) fn named(name: &str) -> Option<Self> {
-        Some(match name {
-            "RS256" => Self::Rs256,
-            "RS384" => Self::Rs384,
-            "RS512" => Self::Rs512,
-            "PS256" => Self::Ps256,
-            "PS384" => Self::Ps384,
-            "PS512" => Self::Ps512,
-            "ES256" => Self::Es256,
-            "ES384" => Self::Es384,
-            "EdDSA" => Self::EdDsa,
-            _ => return None,
-        })
-    }
-
-    fn of_rsa(self) -> Option<&'static RsaParameters> {
-        Some(match self {
-            Self::Rs256 => &RSA_PKCS1_2048_8192_SHA256,
-            Self::Rs384 => &RSA_PKCS1_2048_8192_SHA384,
-            Self::Rs512 => &RSA_PKCS1_2048_8192_SHA512,
-            Self::Ps256 => &RSA_PSS_2048_8192_SHA256,
-            Self::Ps384 => &RSA_PSS_2048_8192_SHA384,
-            Self::Ps512 => &RSA_PSS_2048_8192_SHA512,
-            Self::Es256 | Self::Es384 | Self::EdDsa => return None,
-        })
-    }
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// Never a symmetric key.
+#[derive(Clone, Debug)]
 pub(super) struct Key {
-    pub(super) id: Option<String>,
-    /// The only one that it is for, where its provider says so.
+    id: Option<String>,
+    /// The only algorithm that the key is for, if the provider names one.
     algorithm: Option<Algorithm>,
-    material: Material,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Material {
-    Rsa {
-        modulus: Vec<u8>,
-        exponent: Vec<u8>,
-    },
-    /// Points, uncompressed.
-    P256(Vec<u8>),
-    P384(Vec<u8>),
-    Ed25519(Vec<u8>),
+    /// The only issuer that the key signs for. Entra ID restricts some of its keys to one tenant.
+    pub(super) issuer: Option<String>,
+    pub(super) material: DecodingKey,
 }
 
 impl Key {
-    /// All keys of a set that sign and are of a kind that is taken here. Others may stand among them.
+    /// The signing keys of a set. Keys are read one by one, so that an unsupported key does not spoil the set.
     pub(super) fn all(set: &Value) -> Option<Vec<Self>> {
         Some(set.get("keys")?.as_array()?.iter().filter_map(Self::read).collect())
     }
 
     fn read(key: &Value) -> Option<Self> {
-        let text = |name: &str| key.get(name).and_then(Value::as_str);
-        if text("use").is_some_and(|purpose| purpose != "sig") {
+        let Jwk { common, algorithm: parameters } = Jwk::deserialize(key).ok()?;
+        if common.public_key_use.is_some_and(|purpose| purpose != PublicKeyUse::Signature) {
             return None;
         }
-        let algorithm = match text("alg") {
-            None => None,
-            Some(name) => Some(Algorithm::named(name)?),
-        };
-        let bytes = |name: &str| BASE64.decode(text(name)?.trim_end_matches('=')).ok();
-        let number = |name: &str| {
-            let bytes = bytes(name)?;
-            // Some write one zero too many.
-            let start = bytes.iter().position(|byte| *byte != 0)?;
-            Some(bytes[start..].to_vec())
-        };
-        let point = |length: usize| {
-            let (x, y) = (bytes("x")?, bytes("y")?);
-            (x.len() == length && y.len() == length).then(|| [&[4][..], &x, &y].concat())
-        };
-        let material = match (text("kty")?, text("crv")) {
-            ("RSA", _) => Material::Rsa { modulus: number("n")?, exponent: number("e")? },
-            ("EC", Some("P-256")) => Material::P256(point(32)?),
-            ("EC", Some("P-384")) => Material::P384(point(48)?),
-            ("OKP", Some("Ed25519")) => Material::Ed25519(bytes("x").filter(|x| x.len() == 32)?),
+        let material = match parameters {
+            AlgorithmParameters::RSA(key) => {
+                DecodingKey::from_rsa_raw_components(&number(&key.n)?, &number(&key.e)?)
+            }
+            AlgorithmParameters::EllipticCurve(key)
+                if matches!(key.curve, EllipticCurve::P256 | EllipticCurve::P384) =>
+            {
+                DecodingKey::from_ec_components(unpadded(&key.x), unpadded(&key.y)).ok()?
+            }
+            AlgorithmParameters::OctetKeyPair(key) if key.curve == EllipticCurve::Ed25519 => {
+                DecodingKey::from_ed_components(unpadded(&key.x)).ok()?
+            }
             _ => return None,
         };
-        Some(Self { id: text("kid").map(str::to_owned), algorithm, material })
+        let algorithm = common.key_algorithm.map(Algorithm::try_from).transpose().ok()?;
+        let issuer = key["issuer"].as_str().map(str::to_owned);
+        Some(Self { id: common.key_id, algorithm, issuer, material })
     }
 
-    /// Whether this key has made a signature by that algorithm.
-    pub(super) fn verifies(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
-        if self.algorithm.is_some_and(|only| only != algorithm) {
-            return false;
-        }
-        let verified = match (&self.material, algorithm) {
-            (Material::Rsa { modulus, exponent }, algorithm) => {
-                let Some(parameters) = algorithm.of_rsa() else { return false };
-                let key = RsaPublicKeyComponents { n: modulus, e: exponent };
-                key.verify(parameters, message, signature)
-            }
-            (Material::P256(point), Algorithm::Es256) => {
-                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(message, signature)
-            }
-            (Material::P384(point), Algorithm::Es384) => {
-                UnparsedPublicKey::new(&ECDSA_P384_SHA384_FIXED, point).verify(message, signature)
-            }
-            (Material::Ed25519(point), Algorithm::EdDsa) => {
-                UnparsedPublicKey::new(&ED25519, point).verify(message, signature)
-            }
-            _ => return false,
-        };
-        verified.is_ok()
+    /// Whether this key can have signed a token with that header.
+    pub(super) fn fits(&self, header: &Header) -> bool {
+        (header.kid.is_none() || self.id.is_none() || self.id == header.kid)
+            && self.algorithm.is_none_or(|only| only == header.alg)
+            && self.material.family().algorithms().contains(&header.alg)
     }
+}
+
+/// Some providers pad their base64, which the library refuses.
+fn unpadded(text: &str) -> &str {
+    text.trim_end_matches('=')
+}
+
+/// Some providers write a leading zero, with which the library verifies no signature.
+fn number(text: &str) -> Option<Vec<u8>> {
+    let bytes = BASE64.decode(unpadded(text)).ok()?;
+    let start = bytes.iter().position(|byte| *byte != 0)?;
+    Some(bytes[start..].to_vec())
 }

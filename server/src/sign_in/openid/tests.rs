@@ -70,7 +70,9 @@ fn every_algorithm_verifies_what_its_keys_sign() {
     assert_eq!([0, 1, 2].map(is_good), [true, false, false]);
     let mut encrypts = rsa_key.clone();
     encrypts["use"] = "enc".into();
-    assert_eq!(keys(&encrypts), []);
+    assert!(keys(&encrypts).is_empty());
+    let padded = json!({"kty": "OKP", "crv": "Ed25519", "x": format!("{x}=")});
+    assert!(verified(&tokens[5].0, &keys(&padded)).is_ok());
     assert_eq!(
         verified(&signed("RS384", by_rsa(&RSA_PKCS1_SHA256)), &keys(&rsa_key)),
         Err(Doubt::Signature)

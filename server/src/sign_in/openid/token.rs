@@ -1,14 +1,14 @@
 //! JSON web tokens, as providers of OpenID Connect sign them. Nothing of what a token claims is read before a key of
 //! its provider has verified it.
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{AlgorithmFamily, Validation};
 use serde_json::{Map, Value};
 
-use super::key::{Algorithm, Key};
+use super::key::Key;
+use super::tenant;
 
-/// Longer ones are not looked at, in bytes.
-const TOKEN_BYTES_MAX: usize = 64 << 10;
+const TOKEN_BYTES_MAX: usize = 256 << 10;
 /// By so much clocks may differ, in seconds. It makes no token good for longer.
 const SKEW_SECONDS: f64 = 60.0;
 
@@ -19,10 +19,12 @@ pub(super) type Claims = Map<String, Value>;
 pub(super) enum Doubt {
     #[error("it is no JSON web token")]
     Malformed,
+    #[error("it has more than {TOKEN_BYTES_MAX} bytes; have the provider put fewer claims into it")]
+    TooLong,
     #[error(
-        "its algorithm is not one of RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 and EdDSA"
+        "it is not a JSON web token signed with RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA"
     )]
-    Algorithm,
+    Header,
     /// The provider may have made a new key since its keys were fetched.
     #[error("no key of its provider has signed it")]
     Signature,
@@ -45,30 +47,34 @@ pub(super) enum Doubt {
 /// The claims of a token that one of `keys` has signed. They are still to be checked.
 pub(super) fn verified(token: &str, keys: &[Key]) -> Result<Claims, Doubt> {
     if token.len() > TOKEN_BYTES_MAX {
-        return Err(Doubt::Malformed);
+        return Err(Doubt::TooLong);
     }
-    let (signed, signature) = token.rsplit_once('.').ok_or(Doubt::Malformed)?;
-    let (header, claims) = signed.split_once('.').ok_or(Doubt::Malformed)?;
-    let header = object(header)?;
-    // What has to be understood, and is not.
-    if header.contains_key("crit") {
-        return Err(Doubt::Malformed);
+    let header = jsonwebtoken::decode_header(token).map_err(|_| Doubt::Header)?;
+    // No critical extension is supported. With HMAC, anyone who can verify a token could also sign one.
+    if header.crit.is_some() || AlgorithmFamily::Hmac.algorithms().contains(&header.alg) {
+        return Err(Doubt::Header);
     }
-    let algorithm = header.get("alg").and_then(Value::as_str).and_then(Algorithm::named);
-    let algorithm = algorithm.ok_or(Doubt::Algorithm)?;
-    let signature = BASE64.decode(signature).map_err(|_| Doubt::Malformed)?;
-    let id = header.get("kid").and_then(Value::as_str);
-    let is_meant = |key: &&Key| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
-    let mut named = keys.iter().filter(is_meant);
-    match named.any(|key| key.verifies(algorithm, signed.as_bytes(), &signature)) {
-        true => object(claims),
-        false => Err(Doubt::Signature),
+    // The library would read the system clock, and does not know `azp` and templates: `check` validates the claims.
+    let mut signature_only = Validation::new(header.alg);
+    signature_only.required_spec_claims.clear();
+    (signature_only.validate_exp, signature_only.validate_aud) = (false, false);
+    for key in keys.iter().filter(|key| key.fits(&header)) {
+        match jsonwebtoken::decode::<Claims>(token, &key.material, &signature_only) {
+            Ok(token) => {
+                key.issuer.as_deref().map(|only| issuer_of(&token.claims, only)).transpose()?;
+                return Ok(token.claims);
+            }
+            Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => {}
+            Err(_) => return Err(Doubt::Malformed),
+        }
     }
+    Err(Doubt::Signature)
 }
 
-fn object(part: &str) -> Result<Claims, Doubt> {
-    let text = BASE64.decode(part).map_err(|_| Doubt::Malformed)?;
-    serde_json::from_slice(&text).map_err(|_| Doubt::Malformed)
+/// The claim `iss`, if it belongs to the `published` issuer.
+fn issuer_of<'a>(claims: &'a Claims, published: &str) -> Result<&'a str, Doubt> {
+    let text = |name: &str| claims.get(name).and_then(Value::as_str);
+    text("iss").filter(|iss| tenant::has_issued(published, iss, text("tid"))).ok_or(Doubt::Issuer)
 }
 
 /// For whom a token has to be, and when.
@@ -78,15 +84,17 @@ pub(super) struct Expected<'a> {
     pub(super) now_ms: u64,
 }
 
-/// Whom the token speaks of, and the second since 1970 at which it ends.
-pub(super) fn check<'a>(
-    claims: &'a Claims,
-    expected: &Expected<'_>,
-) -> Result<(&'a str, u64), Doubt> {
+/// The claims of a valid token that identify its user.
+pub(super) struct Checked<'a> {
+    pub(super) iss: &'a str,
+    pub(super) subject: &'a str,
+    /// When the token expires, in seconds since 1970.
+    pub(super) ends: u64,
+}
+
+pub(super) fn check<'a>(claims: &'a Claims, expected: &Expected<'_>) -> Result<Checked<'a>, Doubt> {
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
-    if text("iss") != Some(expected.issuer) {
-        return Err(Doubt::Issuer);
-    }
+    let iss = issuer_of(claims, expected.issuer)?;
     let is_audience = match claims.get("aud") {
         Some(Value::String(one)) => one == expected.client_id,
         Some(Value::Array(all)) => all.iter().any(|one| one == expected.client_id),
@@ -112,5 +120,5 @@ pub(super) fn check<'a>(
     }
     let subject = text("sub").filter(|subject| !subject.is_empty()).ok_or(Doubt::Subject)?;
     // Beyond what a whole number holds it is cut to the largest.
-    Ok((subject, ends as u64))
+    Ok(Checked { iss, subject, ends: ends as u64 })
 }

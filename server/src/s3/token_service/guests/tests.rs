@@ -2,13 +2,17 @@
 
 mod browser;
 mod directory;
+mod providers;
 
 use std::time::Duration;
 
+use basalt_engine::seam::Clock;
+use basalt_engine::sim::WallSkew;
 use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Value, json};
 use sha2::Sha256;
 
+use crate::object::testing::WALL_START_MS;
 use crate::s3::testing::administrator::{ROOT, Signer, ask, put_sealed, put_text, send, text};
 use crate::s3::testing::provider::{CLIENT, CONFIG_URL, ENDS, Provider, Signing, unsigned};
 use crate::s3::testing::world::{Response, World, world};
@@ -44,6 +48,25 @@ fn sign_in(world: &World, token: &str, more: &str) -> Response {
 
 fn refused(answer: &Response, status: u16, code: &str) {
     assert_eq!((answer.status, answer.element("Code")), (status, code), "{}", answer.text());
+}
+
+/// Lets time pass, and sets the wall clock back to the time that requests are signed for.
+fn let_pass(world: &World, seconds: u64) {
+    world.simulation.run_for(Duration::from_secs(seconds));
+    let now_ms = WALL_START_MS + (world.runtime.now().0 / 1_000_000) as i64;
+    world.runtime.set_wall(WallSkew { offset_ms: NOW_MS as i64 - now_ms, drift_ppm: 0 });
+}
+
+/// The number of stored sign-ins.
+fn visitors(world: &World) -> usize {
+    let store = world.store.clone();
+    let read = async move { store.values("visitor/").await };
+    world.simulation.block_on(&world.runtime, read).expect("the drives answer").len()
+}
+
+/// A group name that does not compress.
+fn group_name(number: usize) -> String {
+    crate::s3::testing::sha256_hex(&number.to_le_bytes())[..32].to_owned()
 }
 
 struct Session {
@@ -293,6 +316,7 @@ fn keys_are_fetched_now_and_then() {
     refused(&sign_in(&world, &second, ""), 400, "InvalidParameterValue");
     provider.go_away(true);
     world.simulation.run_for(Duration::from_secs(16 * 60));
+    provider.renew_key("fourth");
     let answer = sign_in(&world, &token(), "");
     refused(&answer, 503, "ServiceUnavailable");
     assert!(!answer.text().contains("idp.test"), "a stranger is not told who is asked");

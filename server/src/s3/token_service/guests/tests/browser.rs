@@ -160,3 +160,17 @@ fn settings_say_what_is_asked_for_and_where_browsers_come_back() {
         );
     }
 }
+
+#[test]
+fn a_browser_signs_in_at_a_multi_tenant_issuer() {
+    let (world, provider) = begin();
+    provider.publish_issuer(providers::OF_TENANTS, None);
+    set_up(&world, "role_policy=readonly");
+    let claims = json!({"iss": "https://idp.test/a-1/v2.0", "tid": "a-1"});
+    let visit = Visit::new(&world, &provider, "", &claims);
+    for other in ["https://other.test/a-1/v2.0", "https://idp.test/a/1/v2.0"] {
+        fails(&visit.end_with(&world, &format!("&iss={other}"), WINDOW), 400, "that was asked");
+    }
+    let page = visit.end_with(&world, "&iss=https://idp.test/a-1/v2.0", WINDOW);
+    assert!(shown(&page).reads(&world, "key"));
+}

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::{Clock, Spawn};
-use basalt_engine::sim::WallSkew;
+use basalt_engine::seam::Spawn;
 use serde_json::{Value, json};
 
-use super::{FORM, Session, begin, refused};
-use crate::object::testing::WALL_START_MS;
+use super::{FORM, Session, begin, group_name, let_pass, refused, visitors};
+use crate::s3::testing::TestRequest;
 use crate::s3::testing::administrator::{ROOT, answer, ask, put_sealed, put_text, send};
 use crate::s3::testing::world::{Response, World};
-use crate::s3::testing::{NOW_MS, TestRequest};
 use crate::sign_in::ldap::testing::Entry;
 
 fn people() -> Vec<Entry> {
@@ -224,10 +222,7 @@ fn read_by_key(world: &World) -> String {
 }
 
 fn let_a_round_pass(world: &World) {
-    world.simulation.run_for(Duration::from_secs(610));
-    // Requests are signed for that time.
-    let now_ms = WALL_START_MS + (world.runtime.now().0 / 1_000_000) as i64;
-    world.runtime.set_wall(WallSkew { offset_ms: NOW_MS as i64 - now_ms, drift_ppm: 0 });
+    let_pass(world, 610);
 }
 
 #[test]
@@ -269,15 +264,10 @@ fn sessions_follow_the_directory_and_end_with_their_owner() {
     // Whoever has her name later gets sessions of its own, and not hers back.
     world.directory.set(vec![ann, staff(her)]);
     assert!(sign_in().reads(&world, "key") && has_ended(&first));
-    let kept = || {
-        let store = world.store.clone();
-        let read = async move { store.values("visitor/").await };
-        world.simulation.block_on(&world.runtime, read).expect("the drives answer").len()
-    };
     world.simulation.run_for(Duration::from_secs(3600));
-    assert_eq!(kept(), 1);
+    assert_eq!(visitors(&world), 1);
     world.simulation.run_for(Duration::from_secs(7 * 3600));
-    assert_eq!(kept(), 0, "all have expired");
+    assert_eq!(visitors(&world), 0, "all have expired");
 }
 
 #[test]
@@ -441,4 +431,70 @@ fn bounds_hold_for_access_keys_of_a_directory() {
     loose["policy"] = json!({"Version": "2012-10-17", "Statement":
         {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}});
     put_sealed(&world, bound, OF_DIRECTORY, &loose).is(403, "AccessDenied");
+}
+
+/// Puts Ann into 1,000 groups, of which the last one may read.
+fn with_1000_groups() -> World {
+    let (world, _) = begin();
+    with_directory(&world);
+    let dn = |number| &*format!("cn={},ou=groups,dc=test", group_name(number)).leak();
+    let groups = (0..1000).map(|number| (dn(number), "", vec![("member", people()[0].0)]));
+    world.directory.set(people().into_iter().take(2).chain(groups).collect());
+    attach(&world, ("group", dn(999)), "readonly").is_done();
+    world
+}
+
+#[test]
+fn a_user_in_1000_groups_signs_in_and_makes_requests() {
+    let world = with_1000_groups();
+    let ann = Session::of(&sign_in_by(&world, "ann", "ann's word"));
+    assert!(ann.reads(&world, "key"));
+    assert_eq!(ann.ask(&world, "PUT", "/bucket/new").0, 403);
+    let key = json!({"accessKey": KEY.0, "secretKey": KEY.1});
+    assert_eq!(ann.administer(&world, "PUT", OF_DIRECTORY.1, &key).status, 200);
+    assert_eq!(read_by_key(&world), "");
+}
+
+#[test]
+fn a_user_in_1000_groups_needs_a_write_quorum_to_sign_in() {
+    let world = with_1000_groups();
+    (0..2).for_each(|drive| world.lose(drive));
+    let answer = sign_in_by(&world, "ann", "ann's word");
+    refused(&answer, 503, "ServiceUnavailable");
+    assert!(answer.text().contains("session token of 6144 bytes"), "{}", answer.text());
+}
+
+#[test]
+fn a_directory_that_refuses_paging_is_searched_without() {
+    let (world, _) = begin();
+    with_directory(&world);
+    world.directory.refuse_paging();
+    attach(&world, ("group", "cn=staff,ou=groups,dc=test"), "readonly").is_done();
+    assert!(Session::of(&sign_in_by(&world, "ann", "ann's word")).reads(&world, "key"));
+}
+
+#[test]
+fn access_keys_and_sessions_survive_a_new_address_of_the_directory() {
+    let world = with_key();
+    world.runtime.spawn(world.server().clone().follow_directory_forever(async || true));
+    let session = Session::of(&sign_in_by(&world, "ann", "ann's word"));
+    let set = |settings| put_text(&world, ("POST", "idp-config/ldap/_"), settings).is_done();
+    set("server_addr=new.directory.test:3269 user_dn_search_base_dn=ou=people,dc=other");
+    assert!(session.is_over(&world), "this directory has other users");
+    assert_eq!(read_by_key(&world), "InvalidAccessKeyId");
+    set("user_dn_search_base_dn=OU=People,dc=test");
+    for _ in 0..2 {
+        assert!(session.reads(&world, "key"));
+        assert_eq!(read_by_key(&world), "");
+        let_a_round_pass(&world);
+    }
+    let staff = ("cn=staff,ou=groups,dc=test", "", Vec::new());
+    world.directory.set(vec![people()[0].clone(), staff.clone()]);
+    let_a_round_pass(&world);
+    assert!(!session.reads(&world, "key"), "she has left her group");
+    assert_eq!(read_by_key(&world), "AccessDenied");
+    world.directory.set(vec![people()[1].clone(), staff]);
+    let_a_round_pass(&world);
+    assert!(session.is_over(&world), "she has left the directory");
+    assert_eq!(read_by_key(&world), "InvalidAccessKeyId");
 }
