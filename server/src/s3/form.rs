@@ -5,12 +5,17 @@
 //! last field, so that its size follows from the length of the request. That nothing else stands
 //! behind it is verified at the end, before anything becomes visible.
 
-use std::pin::Pin;
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
 use basalt_engine::seam::Runtime;
 use bytes::{Bytes, BytesMut};
+use futures_channel::mpsc;
+use futures_util::FutureExt;
+use http::header::CONTENT_DISPOSITION;
 use http_body::{Body, Frame};
+use multer::Multipart;
 
 use super::error::{Code, Failure};
 use super::watch::Watch;
@@ -25,6 +30,8 @@ const LOOK_BYTES: usize = 4 << 10;
 const WHOLE_BYTES_MAX: u64 = 4 << 20;
 /// RFC 2046 allows as many characters.
 const BOUNDARY_BYTES_MAX: usize = 70;
+/// Ends the headers of a field.
+const HEAD_END: &[u8] = b"\r\n\r\n";
 
 /// What stands before the bytes of the file.
 #[derive(Debug, PartialEq, Eq)]
@@ -169,99 +176,64 @@ async fn next<B: Body<Data = Bytes> + Unpin, R: Runtime>(
 
 /// The form up to the first byte of the file, and where that is; `None` if it is not all there yet.
 pub(super) fn parse(bytes: &[u8], boundary: &str) -> Result<Option<(Form, usize)>, Failure> {
-    let opening = format!("--{boundary}\r\n");
     let delimiter = format!("\r\n--{boundary}");
-    let compared = bytes.len().min(opening.len());
-    if bytes[..compared] != opening.as_bytes()[..compared] {
+    let opening = &delimiter.as_bytes()[2..];
+    if !bytes.starts_with(opening) && !opening.starts_with(bytes) {
         return Err(malformed("The form does not begin with its boundary."));
     }
-    let mut at = opening.len();
-    let mut fields: Vec<(String, String)> = Vec::new();
-    loop {
-        let Some(rest) = bytes.get(at..) else { return Ok(None) };
-        let Some(head_bytes) = find(rest, b"\r\n\r\n") else { return Ok(None) };
-        let head = Head::parse(&rest[..head_bytes])?;
-        let content_at = at + head_bytes + 4;
-        if head.name == "file" {
-            let file_name = head.file_name.unwrap_or_default();
-            return Ok(Some((Form { fields, file_name }, content_at)));
+    // The parser does not report offsets. It is given pieces that end with the headers of a field, so the file
+    // begins after the piece with which the parser returns the file's field.
+    let (pieces, stream) = mpsc::unbounded::<Result<Bytes, Infallible>>();
+    let mut reading = pin!(read_fields(Multipart::new(stream, boundary)));
+    let (mut given, mut field_at) = (0, 0);
+    while let Some(head_bytes) = find(&bytes[field_at..], HEAD_END) {
+        let content_at = field_at + head_bytes + HEAD_END.len();
+        let piece = Bytes::copy_from_slice(&bytes[given..content_at]);
+        pieces.unbounded_send(Ok(piece)).expect("the parser has not finished");
+        given = content_at;
+        if let Some(form) = reading.as_mut().now_or_never() {
+            return Ok(Some((form?, content_at)));
         }
-        let content = &bytes[content_at..];
-        let Some(content_bytes) = find(content, delimiter.as_bytes()) else { return Ok(None) };
-        let value = std::str::from_utf8(&content[..content_bytes])
+        let Some(content_bytes) = find(&bytes[content_at..], delimiter.as_bytes()) else { break };
+        field_at = content_at + content_bytes;
+    }
+    Ok(None)
+}
+
+/// Reads up to the headers of the field `file`.
+async fn read_fields(mut parser: Multipart<'_>) -> Result<Form, Failure> {
+    let invalid = || malformed("A boundary of the form, or the headers of a field, are not valid.");
+    let mut fields: Vec<(String, String)> = Vec::new();
+    while let Some(field) = parser.next_field().await.map_err(|_| invalid())? {
+        // The parser would treat a file name that is not UTF-8 as absent.
+        let disposition = field.headers().get(CONTENT_DISPOSITION).ok_or_else(invalid)?;
+        if !str::from_utf8(disposition.as_bytes()).is_ok_and(|text| text.starts_with("form-data")) {
+            return Err(invalid());
+        }
+        let name = field.name().filter(|name| !name.is_empty()).ok_or_else(invalid)?;
+        let name = name.to_ascii_lowercase();
+        if name == "file" {
+            return Ok(Form {
+                fields,
+                file_name: field.file_name().unwrap_or_default().to_owned(),
+            });
+        }
+        let value = String::from_utf8(field.bytes().await.map_err(|_| invalid())?.into())
             .map_err(|_| malformed("A field of the form is not UTF-8."))?;
-        if fields.iter().any(|(name, _)| *name == head.name) {
+        if fields.iter().any(|(there, _)| *there == name) {
             return Err(malformed("A field of the form occurs more than once."));
         }
-        fields.push((head.name, value.to_owned()));
+        fields.push((name, value));
         if fields.len() > FIELDS_MAX {
-            return Err(Failure::new(Code::FormTooLong, "The form has too many fields."));
-        }
-        at = content_at + content_bytes + delimiter.len();
-        match bytes.get(at..at + 2) {
-            None => return Ok(None),
-            Some(b"\r\n") => at += 2,
-            Some(b"--") => return Err(malformed("The form has no field named file.")),
-            Some(_) => return Err(malformed("A boundary of the form is not valid.")),
+            let text = format!("The form has more than {FIELDS_MAX} fields before the file.");
+            return Err(Failure::new(Code::FormTooLong, text));
         }
     }
+    Err(malformed("The form has no field named file."))
 }
 
 fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
     bytes.windows(wanted.len()).position(|window| window == wanted)
-}
-
-/// The head of one field.
-struct Head {
-    name: String,
-    file_name: Option<String>,
-}
-
-impl Head {
-    fn parse(head: &[u8]) -> Result<Self, Failure> {
-        let invalid = || malformed("The head of a field of the form is not valid.");
-        let head = std::str::from_utf8(head).map_err(|_| invalid())?;
-        let disposition = head.split("\r\n").find_map(|line| {
-            let (name, value) = line.split_once(':')?;
-            name.trim().eq_ignore_ascii_case("content-disposition").then_some(value.trim())
-        });
-        let parameters =
-            disposition.and_then(|value| value.strip_prefix("form-data")).ok_or_else(invalid)?;
-        let (mut name, mut file_name) = (None, None);
-        let mut rest = parameters.trim_start();
-        while let Some(parameter) = rest.strip_prefix(';') {
-            let (key, after) = parameter.trim_start().split_once('=').ok_or_else(invalid)?;
-            let (value, after) = value(after).ok_or_else(invalid)?;
-            match key {
-                "name" => name = Some(value.to_ascii_lowercase()),
-                "filename" => file_name = Some(value),
-                _ => {}
-            }
-            rest = after.trim_start();
-        }
-        if !rest.is_empty() {
-            return Err(invalid());
-        }
-        Ok(Self { name: name.filter(|name| !name.is_empty()).ok_or_else(invalid)?, file_name })
-    }
-}
-
-/// A parameter's value, quoted or not, and what stands behind it.
-fn value(text: &str) -> Option<(String, &str)> {
-    let Some(quoted) = text.strip_prefix('"') else {
-        let end = text.find(';').unwrap_or(text.len());
-        return Some((text[..end].trim().to_owned(), &text[end..]));
-    };
-    let mut value = String::new();
-    let mut characters = quoted.char_indices();
-    while let Some((at, character)) = characters.next() {
-        match character {
-            '"' => return Some((value, &quoted[at + 1..])),
-            '\\' => value.push(characters.next()?.1),
-            other => value.push(other),
-        }
-    }
-    None
 }
 
 impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
@@ -465,6 +437,33 @@ mod tests {
             let start = String::from_utf8_lossy(&body[..body.len().min(60)]).into_owned();
             assert_eq!(read_pieces(&body, 50_000).map(|_| ()), Err(code), "{start}");
         }
+    }
+
+    #[test]
+    fn the_file_begins_where_its_headers_end() {
+        for content in [&b""[..], b"\r\n", b"\r\n\r\n\r\n", b"--B", b"a\r\n\r\nb\r\n-"] {
+            let file = part("name=\"file\"; filename=\"C:\\é\\my name.txt\"", content);
+            let body = [part("name=\"a\"", content), file, b"--B--\r\n".to_vec()].concat();
+            let (form, file) = read_pieces(&body, 3).expect("valid");
+            assert_eq!(form.get("a").map(str::as_bytes), Some(content));
+            assert_eq!((&*form.file_name, file), ("C:\\é\\my name.txt", Ok(content.to_vec())));
+        }
+        let latin = b"--B\r\nContent-Disposition: form-data; name=file; filename=\"\xe9\"\r\n\r\n";
+        assert_eq!(parse(latin, "B").expect_err("not UTF-8").code, Code::MalformedPost);
+    }
+
+    #[test]
+    fn a_form_may_have_128_fields() {
+        let with = |count| {
+            let fields = (0..count).flat_map(|number| part(&format!("name=f{number}"), b""));
+            parse(&fields.chain(part("name=file", b"")).collect::<Vec<u8>>(), "B")
+        };
+        assert_eq!(with(128).expect("valid").expect("complete").0.fields.len(), 128);
+        let failure = with(129).expect_err("too many");
+        assert!(
+            failure.code == Code::FormTooLong && failure.message.contains("128"),
+            "{failure:?}"
+        );
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! authorization, its fields the headers of a PUT.
 
 use basalt_engine::seam::Runtime;
+use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, LOCATION, REFERER, USER_AGENT};
@@ -27,6 +28,8 @@ use super::{Server, tagging};
 use crate::events::{Kind, Version};
 use crate::object::{Condition, Put, Tags, Written};
 
+/// In the key of a form, stands for the name of its file.
+const FILE_NAME: &str = "${filename}";
 /// Fields that speak of the signature and not of the object.
 const SIGNATURE_FIELDS: [&str; 5] = [
     "x-amz-algorithm",
@@ -152,7 +155,17 @@ fn key_of(form: &Form) -> Result<String, Failure> {
     let key = form.get("key").filter(|key| !key.is_empty()).ok_or_else(|| form::lacks("key"))?;
     // Some browsers send the path of the file; only its last part is its name.
     let name = form.file_name.rsplit(['/', '\\']).next().unwrap_or_default();
-    let key = key.replace("${filename}", name);
+    let uses = key.matches(FILE_NAME).count();
+    let bytes = key.len() - uses * FILE_NAME.len() + uses * name.len();
+    // Checked before the key is built: both factors are the sender's, and their product can be 100 MB.
+    if uses > 0 && bytes > OBJECT_KEY_BYTES_MAX {
+        let text = format!(
+            "The key has {bytes} bytes with {FILE_NAME} expanded; {OBJECT_KEY_BYTES_MAX} are allowed."
+        );
+        let (bytes, allowed) = (bytes as u64, OBJECT_KEY_BYTES_MAX as u64);
+        return Err(Failure::too_large(Code::KeyTooLong, bytes, allowed, text));
+    }
+    let key = key.replace(FILE_NAME, name);
     if key.is_empty() || key.contains('\0') {
         return Err(Failure::argument("key", key, "The key of the form is not valid."));
     }

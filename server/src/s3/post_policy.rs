@@ -136,14 +136,16 @@ impl PostPolicy {
             return Err(denied("Policy expired.".to_owned()));
         }
         for condition in &self.conditions {
-            let value = fields.iter().find(|(name, _)| *name == condition.field);
-            let holds = value.is_some_and(|(name, value)| match name.as_str() {
+            let field = fields.iter().find(|(name, _)| *name == condition.field);
+            // An omitted field counts as empty.
+            let value = field.map_or("", |(_, value)| value);
+            let holds = match condition.field.as_str() {
                 // What begins in a way may be a list, of which each has to.
                 "content-type" if matches!(condition.matcher, Matcher::StartsWith(_)) => {
                     value.split(',').all(|one| condition.matcher.holds(one.trim()))
                 }
                 _ => condition.matcher.holds(value),
-            });
+            };
             if !holds {
                 return Err(denied(format!("Policy Condition failed: {}", condition.written)));
             }
@@ -223,12 +225,13 @@ mod tests {
         assert_eq!(check(conditions, &[&good[..], &ignored].concat()), Ok(()));
         let denied = Err(Code::AccessDenied);
         for place in 0..good.len() {
+            let is_free_value = good[place].0 == "x-amz-meta-a";
             let mut fewer = good.to_vec();
             fewer.remove(place);
-            assert_eq!(check(conditions, &fewer), denied, "without {:?}", good[place]);
+            let expected = if is_free_value { Ok(()) } else { denied };
+            assert_eq!(check(conditions, &fewer), expected, "without {:?}", good[place]);
             let mut wrong = good.to_vec();
             wrong[place].1 = "Other";
-            let is_free_value = good[place].0 == "x-amz-meta-a";
             assert_eq!(check(conditions, &wrong) == denied, !is_free_value, "{:?}", good[place]);
         }
         assert_eq!(check(conditions, &[&good[..], &[("content-type", "x")]].concat()), denied);

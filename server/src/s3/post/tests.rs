@@ -274,3 +274,28 @@ fn a_form_brings_tags_and_checksums() {
     assert_eq!(head.header("x-amz-tagging-count"), "1");
     assert_eq!(head.header("x-amz-checksum-crc32"), crc32(b"data"));
 }
+
+#[test]
+fn a_form_may_omit_a_field_that_may_be_empty() {
+    let world = world();
+    let status =
+        |condition| TestForm::new("key", b"data").condition(condition).sign().send(&world).status;
+    assert_eq!(status(r#"["starts-with", "$Content-Type", ""]"#), 204);
+    assert_eq!(status(r#"{"x-amz-meta-a": ""}"#), 204);
+    assert_eq!(status(r#"["starts-with", "$Content-Type", "text/"]"#), 403);
+}
+
+#[test]
+fn the_file_name_expands_up_to_the_length_of_a_key() {
+    let world = world();
+    // The file name has 7 bytes.
+    let send = |rest: &str| {
+        let form = TestForm::new(&("${filename}".repeat(146) + rest), b"data");
+        form.sign().send(&world)
+    };
+    assert_eq!(send("12").status, 204);
+    let answer = send("123");
+    refused(&answer, 400, "KeyTooLongError");
+    assert_eq!((answer.element("Size"), answer.element("MaxSizeAllowed")), ("1025", "1024"));
+    assert!(answer.element("Reason").contains("${filename}"), "{answer:?}");
+}
