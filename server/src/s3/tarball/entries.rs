@@ -9,7 +9,7 @@ use super::unpacked::Unpacked;
 use crate::object::error::SourceError;
 use crate::object::{Algorithm, Checksum, Source, Sums};
 
-/// Names and records that stand before an entry.
+/// Of all long names and pax records of one entry together.
 const RECORDS_BYTES_MAX: u64 = 64 << 10;
 
 /// One file or folder.
@@ -40,7 +40,7 @@ impl<S: Source, C: Clock> Entries<S, C> {
     /// The next file or folder; `None` at the end of the tarball, all of which has arrived then. Links and
     /// devices are passed over.
     pub(super) async fn next(&mut self) -> Result<Option<Entry>, SourceError> {
-        let mut records = Records::default();
+        let (mut records, mut records_bytes) = (Records::default(), 0u64);
         loop {
             self.pass_over().await?;
             // Some programs write no blocks of zeros behind the last entry.
@@ -54,8 +54,9 @@ impl<S: Source, C: Clock> Entries<S, C> {
             match header.kind {
                 Kind::Records | Kind::LongName => {
                     self.begin(header.size);
-                    if header.size > RECORDS_BYTES_MAX {
-                        let text = "what it says of an entry is too long";
+                    records_bytes = records_bytes.saturating_add(header.size);
+                    if records_bytes > RECORDS_BYTES_MAX {
+                        let text = "the long names and pax records of an entry exceed 64 KiB";
                         return Err(SourceError::Tarball(text));
                     }
                     records.read(header.kind, &self.whole().await?)?;
@@ -71,7 +72,7 @@ impl<S: Source, C: Clock> Entries<S, C> {
                 }
                 Kind::Nothing => {
                     self.begin(0);
-                    records = Records::default();
+                    (records, records_bytes) = (Records::default(), 0);
                 }
             }
         }

@@ -2,6 +2,7 @@
 //! records ("pax") and GNU's long names say of an entry that does not fit into it.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+use tar_core::{EntryType, PAX_GNU_SPARSE, PAX_PATH, PAX_SIZE, PaxExtensions};
 
 use crate::object::error::SourceError;
 
@@ -34,31 +35,35 @@ pub(super) enum Kind {
 
 impl Header {
     pub(super) fn parse(block: &[u8; BLOCK_BYTES]) -> Result<Self, SourceError> {
-        let is_sum = |at: usize| (148..156).contains(&at);
-        let byte = |(at, byte): (usize, &u8)| if is_sum(at) { b' ' } else { *byte };
-        let sum: u64 = block.iter().enumerate().map(byte).map(u64::from).sum();
-        if number(&block[148..156]) != Some(sum) {
-            return Err(SourceError::Tarball("it is no tar, or is damaged"));
-        }
-        let mut name = text(&block[..100]).to_vec();
-        let beginning = text(&block[345..500]);
-        // GNU writes a blank behind these letters, and other things than the beginning of the name.
-        if &block[257..263] == b"ustar\0" && !beginning.is_empty() {
-            name = [beginning, b"/", &name].concat();
-        }
-        let kind = match block[156] {
+        let header = tar_core::Header::from_bytes(block);
+        header
+            .verify_checksum()
+            .map_err(|_| SourceError::Tarball("it is no tar, or is damaged"))?;
+        let name = match header.prefix().filter(|prefix| !prefix.is_empty()) {
+            Some(prefix) => [prefix, b"/", header.path_bytes()].concat(),
+            None => header.path_bytes().to_vec(),
+        };
+        let raw = header.as_ustar();
+        let kind = match header.entry_type() {
             // Before there were folders, a slash told them.
-            0 if name.ends_with(b"/") => Kind::Folder,
-            0 | b'0' | b'7' => Kind::File,
-            b'5' => Kind::Folder,
-            b'x' => Kind::Records,
-            b'L' => Kind::LongName,
-            b'1'..=b'6' => Kind::Nothing,
-            b'S' => return Err(sparse()),
+            EntryType::Regular if raw.typeflag == [0] && name.ends_with(b"/") => Kind::Folder,
+            EntryType::Regular | EntryType::Continuous => Kind::File,
+            EntryType::Directory => Kind::Folder,
+            EntryType::XHeader => Kind::Records,
+            EntryType::GnuLongName => Kind::LongName,
+            EntryType::Link
+            | EntryType::Symlink
+            | EntryType::Char
+            | EntryType::Block
+            | EntryType::Fifo => Kind::Nothing,
+            EntryType::GnuSparse => return Err(sparse()),
             _ => Kind::OfOthers,
         };
-        let size = number(&block[124..136]).ok_or(SourceError::Tarball("it has no valid size"))?;
-        Ok(Self { name, size, kind })
+        // The library drops the upper bits of a base-256 size that is negative or exceeds 64 bits, and accepts a sign.
+        let overflows = raw.size[0] >= 0x80 && raw.size[..4] != [0x80, 0, 0, 0];
+        let has_sign = raw.size.trim_ascii_start().starts_with(b"+");
+        let size = header.entry_size().ok().filter(|_| !overflows && !has_sign);
+        Ok(Self { name, size: size.ok_or(SourceError::Tarball("it has no valid size"))?, kind })
     }
 }
 
@@ -74,28 +79,30 @@ pub(super) struct Records {
 }
 
 impl Records {
-    pub(super) fn read(&mut self, kind: Kind, mut content: &[u8]) -> Result<(), SourceError> {
+    pub(super) fn read(&mut self, kind: Kind, content: &[u8]) -> Result<(), SourceError> {
         if kind == Kind::LongName {
-            self.name = Some(text(content).to_vec());
+            self.name = content.split(|&byte| byte == 0).next().map(<[u8]>::to_vec);
             return Ok(());
         }
-        while !content.is_empty() {
-            let (record, rest) = split_record(content).ok_or_else(invalid)?;
-            self.add(record).ok_or_else(invalid)?;
-            if record.starts_with(b"GNU.sparse.") {
+        let mut end = content.as_ptr();
+        for record in PaxExtensions::new(content) {
+            let record = record.map_err(|_| invalid())?;
+            let name = record.key().map_err(|_| invalid())?;
+            if name.starts_with(PAX_GNU_SPARSE) {
                 return Err(sparse());
             }
-            content = rest;
+            self.add(name, record.value_bytes()).ok_or_else(invalid)?;
+            // A newline follows the value.
+            end = record.value_bytes().as_ptr_range().end.wrapping_add(1);
         }
-        Ok(())
+        // The iterator ends without an error at a length that is not a number.
+        if end == content.as_ptr_range().end { Ok(()) } else { Err(invalid()) }
     }
 
-    fn add(&mut self, record: &[u8]) -> Option<()> {
-        let middle = record.iter().position(|&byte| byte == b'=')?;
-        let (name, value) = (std::str::from_utf8(&record[..middle]).ok()?, &record[middle + 1..]);
+    fn add(&mut self, name: &str, value: &[u8]) -> Option<()> {
         match name {
-            "path" => self.name = Some(value.to_vec()),
-            "size" => self.size = Some(std::str::from_utf8(value).ok()?.parse().ok()?),
+            PAX_PATH => self.name = Some(value.to_vec()),
+            PAX_SIZE => self.size = Some(std::str::from_utf8(value).ok()?.parse().ok()?),
             VERSION_RECORD => self.names_version = true,
             _ => {
                 if let Some(header) = name.strip_prefix(HEADER_RECORD) {
@@ -106,38 +113,6 @@ impl Records {
         }
         Some(())
     }
-}
-
-/// The first of the records, `name=value`, and what follows it. Each begins with its length, all of it
-/// counted, and ends with a new line.
-fn split_record(content: &[u8]) -> Option<(&[u8], &[u8])> {
-    let blank = content.iter().position(|&byte| byte == b' ')?;
-    let length: usize = std::str::from_utf8(&content[..blank]).ok()?.parse().ok()?;
-    let record = content.get(blank + 1..length)?.strip_suffix(b"\n")?;
-    Some((record, &content[length..]))
-}
-
-/// Up to the first zero.
-fn text(field: &[u8]) -> &[u8] {
-    field.split(|&byte| byte == 0).next().unwrap_or_default()
-}
-
-/// In octal digits, or, where the first bit is set, in bytes.
-fn number(field: &[u8]) -> Option<u64> {
-    if let [first, rest @ ..] = field
-        && *first >= 0x80
-    {
-        let begin = u64::from(first & 0x7f);
-        return rest
-            .iter()
-            .try_fold(begin, |number, &byte| Some(number.checked_mul(256)? | u64::from(byte)));
-    }
-    let digits = text(field).trim_ascii();
-    if digits.is_empty() {
-        return Some(0);
-    }
-    let digits = std::str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?;
-    u64::from_str_radix(digits, 8).ok()
 }
 
 fn invalid() -> SourceError {
@@ -153,14 +128,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_octal_or_bytes() {
-        assert_eq!(number(b"00000001750\0"), Some(1000));
-        assert_eq!(number(b"   1750 \0\0\0\0"), Some(1000));
-        assert_eq!(number(&[0; 12]), Some(0));
-        assert_eq!(number(&[0x80, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 1]), Some((2 << 32) + 1));
-        assert_eq!(number(&[0xff; 12]), None);
-        assert_eq!(number(b"9\0"), None);
-        assert_eq!(number(b"+7\0"), None);
+    fn sizes_are_octal_or_bytes() {
+        let size = |field: &[u8; 12]| {
+            let mut header = tar_core::Header::new_ustar();
+            header.as_ustar_mut().size = *field;
+            header.set_checksum();
+            Header::parse(header.as_bytes()).ok().map(|header| header.size)
+        };
+        assert_eq!(size(b"00000001750\0"), Some(1000));
+        assert_eq!(size(b"   1750 \0\0\0\0"), Some(1000));
+        assert_eq!(size(&[0; 12]), Some(0));
+        assert_eq!(size(&[0x80, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 1]), Some((2 << 32) + 1));
+        assert_eq!(size(&[0x80, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1]), None);
+        assert_eq!(size(&[0xff; 12]), None);
+        assert_eq!(size(b"00000000009\0"), None);
+        assert_eq!(size(b"+0000000007\0"), None);
     }
 
     #[test]
@@ -169,7 +151,16 @@ mod tests {
         let content = b"12 path=a\nb\n11 size=77\n13 mtime=1.5\n30 minio.metadata.X-Amz-Meta-A=";
         assert!(records.read(Kind::Records, content).is_err(), "the last one is cut off");
         assert_eq!((records.name, records.size), (Some(b"a\nb".to_vec()), Some(77)));
-        for wrong in [&b"x"[..], b"5 a=b", b"3 a=b\n", b"99 a=b\n", b"6 a=b ", b"6 abc\n"] {
+        for wrong in [
+            &b"x"[..],
+            b"5 a=b",
+            b"3 a=b\n",
+            b"99 a=b\n",
+            b"6 a=b ",
+            b"6 abc\n",
+            b"6 a=b\nx",
+            b"6 a=b\nx path=c\n",
+        ] {
             assert!(Records::default().read(Kind::Records, wrong).is_err(), "{wrong:?}");
         }
         let mut records = Records::default();

@@ -223,3 +223,23 @@ fn without_being_asked_nothing_is_unpacked() {
         assert_eq!(keys(&world), ["some.tar"]);
     }
 }
+
+#[test]
+fn the_extension_records_of_an_entry_may_have_64_kib_in_total() {
+    let world = world();
+    let record = |bytes: usize| format!("{bytes} comment={}\n", "c".repeat(bytes - 15));
+    let (half, rest) = (record(32 << 10), record((32 << 10) - 4));
+    let entry = |name: &'static [u8]| {
+        [
+            (b'x', "", half.as_bytes()),
+            (b'x', "", rest.as_bytes()),
+            (b'L', "", name),
+            (b'0', "a", b""),
+        ]
+    };
+    assert_eq!(put(&world, &[], &tar(&[entry(b"four"), entry(b"next")].concat())).status, 200);
+    let answer = put(&world, &[], &tar(&entry(b"five!")));
+    refused(&answer, 400, "BadRequest");
+    assert!(answer.element("Message").contains("64 KiB"), "{answer:?}");
+    assert_eq!(keys(&world), ["four", "next"]);
+}
