@@ -2,6 +2,9 @@
 //!
 //! A core sends them, so sending never waits. The watchdog is fed only when every core has answered, and whatever the
 //! drives do: a restart mends a core that hangs, and no drive.
+//!
+//! The `sd-notify` crate formats the messages. Its own sending is not used: it opens a blocking socket for each message, and
+//! does not support abstract addresses.
 
 use std::env;
 use std::io;
@@ -12,6 +15,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
+use sd_notify::NotifyState::{self, Ready, Reloading, Status, Stopping, Watchdog, WatchdogUsec};
 
 use super::Ended;
 use super::gather::{Gathering, Question};
@@ -40,23 +44,24 @@ fn open() -> io::Result<Option<(UnixDatagram, SocketAddr)>> {
 }
 
 /// Whether it was taken.
-fn send(message: &str) -> bool {
+fn send(states: &[NotifyState<'_>]) -> bool {
     let Some((socket, address)) = &*SOCKET else { return false };
+    let message: String = states.iter().map(|state| format!("{state}\n")).collect();
     let sent = socket.send_to_addr(message.as_bytes(), address);
     sent.inspect_err(|error| tracing::debug!(%error, "systemd was not told")).is_ok()
 }
 
 /// The line that `systemctl status` shows.
 pub fn tell_status(status: &str) {
-    send(&format!("STATUS={}\n", status.replace('\n', " ")));
+    send(&[Status(&status.replace('\n', " "))]);
 }
 
 pub(super) fn tell_end(ended: Ended) {
-    send(match ended {
-        Ended::ForGood => "STOPPING=1\nSTATUS=stopping: requests under way are finished\n",
+    match ended {
+        Ended::ForGood => send(&[Stopping, Status("stopping: requests under way are finished")]),
         // The next start may wait for peers for any time; it sets the watchdog again.
-        Ended::ToStart => "RELOADING=1\nWATCHDOG_USEC=0\nSTATUS=restarting\n",
-    });
+        Ended::ToStart => send(&[Reloading, WatchdogUsec(0), Status("restarting")]),
+    };
 }
 
 /// Says that the node is ready once it knows its drives and all cores serve, and from then on how it is.
@@ -64,7 +69,8 @@ pub(super) async fn tell_forever(gathering: Gathering, overview: Overview) {
     if SOCKET.is_none() {
         return std::future::pending().await;
     }
-    let (runtime, watchdog) = (gathering.runtime(), watchdog());
+    let runtime = gathering.runtime();
+    let watchdog = sd_notify::watchdog_enabled().filter(|limit| !limit.is_zero());
     let interval = watchdog.map_or(LOOK_INTERVAL, |limit| LOOK_INTERVAL.min(limit / 4));
     while overview.look(<[SetState]>::is_empty) {
         runtime.sleep(FIRST_LOOK_INTERVAL).await;
@@ -82,24 +88,23 @@ pub(super) async fn tell_forever(gathering: Gathering, overview: Overview) {
     }
 }
 
-/// How long systemd waits for a sign of life of this process.
-fn watchdog() -> Option<Duration> {
-    let number = |name| env::var(name).ok()?.parse::<u64>().ok();
-    let is_ours = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
-    number("WATCHDOG_USEC").filter(|micros| is_ours && *micros > 0).map(Duration::from_micros)
-}
-
-fn news(told: Option<&str>, status: &str, watchdog: Option<Duration>) -> String {
-    let mut message = String::new();
+fn news<'a>(
+    told: Option<&str>,
+    status: &'a str,
+    watchdog: Option<Duration>,
+) -> Vec<NotifyState<'a>> {
+    let mut states = Vec::new();
     if told.is_none() {
-        message += "READY=1\n";
-        message.extend(watchdog.map(|limit| format!("WATCHDOG_USEC={}\n", limit.as_micros())));
+        states.push(Ready);
+        // The library's field holds 71 minutes; a longer watchdog interval is cut to that.
+        let micros = |limit: Duration| u32::try_from(limit.as_micros()).unwrap_or(u32::MAX);
+        states.extend(watchdog.map(micros).map(WatchdogUsec));
     }
     if told != Some(status) {
-        message += &format!("STATUS={status}\n");
+        states.push(Status(status));
     }
-    message.extend(watchdog.map(|_| "WATCHDOG=1\n"));
-    message
+    states.extend(watchdog.map(|_| Watchdog));
+    states
 }
 
 fn status(sets: &[SetState]) -> String {
