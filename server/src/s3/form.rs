@@ -18,6 +18,7 @@ use http_body::{Body, Frame};
 use multer::Multipart;
 
 use super::error::{Code, Failure};
+use super::request_memory::UNRESERVED_BYTES;
 use super::watch::Watch;
 use crate::object::error::SourceError;
 
@@ -77,6 +78,11 @@ pub(super) fn malformed(text: &'static str) -> Failure {
     Failure::new(Code::MalformedPost, text)
 }
 
+fn too_long() -> Failure {
+    let text = format!("The fields before the file have more than {FIELDS_BYTES_MAX} bytes.");
+    Failure::new(Code::FormTooLong, text)
+}
+
 /// Of a form without a field that it needs.
 pub(super) fn lacks(field: &str) -> Failure {
     let text = format!(
@@ -130,12 +136,14 @@ pub(super) async fn read<'a, B: Body<Data = Bytes> + Unpin, R: Runtime>(
             return Err(malformed("The form has no field named file."));
         }
         if arrived.len() > FIELDS_BYTES_MAX {
-            let text = "The fields before the file are too long.";
-            return Err(Failure::new(Code::FormTooLong, text));
+            return Err(too_long());
+        }
+        if arrived.len() as u64 > UNRESERVED_BYTES {
+            watch.reserve(2 * FIELDS_BYTES_MAX as u64).await?;
         }
     };
     if file_at > FIELDS_BYTES_MAX {
-        return Err(Failure::new(Code::FormTooLong, "The fields before the file are too long."));
+        return Err(too_long());
     }
     let pending = arrived.split_off(file_at);
     let rest = (length.saturating_sub(taken)).saturating_add(pending.len() as u64);
@@ -205,18 +213,10 @@ async fn read_fields(mut parser: Multipart<'_>) -> Result<Form, Failure> {
     let invalid = || malformed("A boundary of the form, or the headers of a field, are not valid.");
     let mut fields: Vec<(String, String)> = Vec::new();
     while let Some(field) = parser.next_field().await.map_err(|_| invalid())? {
-        // The parser would treat a file name that is not UTF-8 as absent.
         let disposition = field.headers().get(CONTENT_DISPOSITION).ok_or_else(invalid)?;
-        if !str::from_utf8(disposition.as_bytes()).is_ok_and(|text| text.starts_with("form-data")) {
-            return Err(invalid());
-        }
-        let name = field.name().filter(|name| !name.is_empty()).ok_or_else(invalid)?;
-        let name = name.to_ascii_lowercase();
+        let (name, file_name) = names(disposition.as_bytes()).ok_or_else(invalid)?;
         if name == "file" {
-            return Ok(Form {
-                fields,
-                file_name: field.file_name().unwrap_or_default().to_owned(),
-            });
+            return Ok(Form { fields, file_name });
         }
         let value = String::from_utf8(field.bytes().await.map_err(|_| invalid())?.into())
             .map_err(|_| malformed("A field of the form is not UTF-8."))?;
@@ -230,6 +230,42 @@ async fn read_fields(mut parser: Multipart<'_>) -> Result<Form, Failure> {
         }
     }
     Err(malformed("The form has no field named file."))
+}
+
+/// The name of a field in lower case, and its file name. multer searches for these as substrings, so it misreads
+/// `filename="my name.txt"; name="file"`.
+fn names(disposition: &[u8]) -> Option<(String, String)> {
+    let mut rest = str::from_utf8(disposition).ok()?.strip_prefix("form-data")?.trim_start();
+    let (mut name, mut file_name) = (String::new(), String::new());
+    while let Some(parameter) = rest.strip_prefix(';') {
+        let (key, after) = parameter.trim_start().split_once('=')?;
+        let (value, after) = parameter_value(after)?;
+        match key {
+            "name" => name = value.to_ascii_lowercase(),
+            "filename" => file_name = value,
+            _ => {}
+        }
+        rest = after.trim_start();
+    }
+    (rest.is_empty() && !name.is_empty()).then_some((name, file_name))
+}
+
+/// A value, quoted or not, and what follows it. Browsers do not escape the backslashes of a Windows path.
+fn parameter_value(text: &str) -> Option<(String, &str)> {
+    let Some(quoted) = text.strip_prefix('"') else {
+        let end = text.find(';').unwrap_or(text.len());
+        return Some((text[..end].trim().to_owned(), &text[end..]));
+    };
+    let (mut value, mut characters) = (String::new(), quoted.char_indices().peekable());
+    loop {
+        value.push(match characters.next()? {
+            (at, '"') => return Some((value, &quoted[at + 1..])),
+            (_, '\\') => {
+                characters.next_if(|(_, next)| matches!(next, '"' | '\\')).map_or('\\', |it| it.1)
+            }
+            (_, other) => other,
+        });
+    }
 }
 
 fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
@@ -258,6 +294,8 @@ impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
     }
 
     async fn take_whole<R: Runtime>(&mut self, watch: &Watch<R>) -> Result<(), Failure> {
+        watch.reserve(self.rest).await?;
+        self.pending.reserve((self.rest as usize).saturating_sub(self.pending.len()));
         while let Some(bytes) = next(self.incoming, watch).await? {
             self.pending.extend_from_slice(&bytes);
             if self.pending.len() as u64 > WHOLE_BYTES_MAX {
@@ -450,6 +488,12 @@ mod tests {
         }
         let latin = b"--B\r\nContent-Disposition: form-data; name=file; filename=\"\xe9\"\r\n\r\n";
         assert_eq!(parse(latin, "B").expect_err("not UTF-8").code, Code::MalformedPost);
+    }
+
+    #[test]
+    fn the_file_name_may_come_before_the_name() {
+        let head = part("filename=\"my name.txt\"; name=\"file\"", b"");
+        assert_eq!(parse(&head, "B").expect("valid").expect("complete").0.file_name, "my name.txt");
     }
 
     #[test]

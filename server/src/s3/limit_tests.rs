@@ -315,6 +315,21 @@ fn forms() {
         let add = |form: TestForm, number| form.with(&format!("x-ignore-{number}"), "");
         (0..count - 6).fold(TestForm::new("key", b""), add).sign().send(&world)
     });
+    check("policy of a form", 20 << 10, 204, |bytes| {
+        let form = |padding: &str| {
+            TestForm::new("key", b"").condition(&format!(r#"{{"key": "key"}}{padding}"#))
+        };
+        form(&" ".repeat(bytes - form("").sign().policy_bytes())).sign().send(&world)
+    });
+    check("all before the file of a form", 64 << 10, 403, |bytes| {
+        let head = |name| format!("--B\r\nContent-Disposition: form-data; name={name}\r\n\r\n");
+        let fields = |padding: &str| {
+            format!("{}key\r\n{}{padding}\r\n{}", head("key"), head("x"), head("file"))
+        };
+        let form = fields(&letters(bytes - fields("").len())) + "\r\n--B--\r\n";
+        let kind = ("content-type", "multipart/form-data; boundary=B");
+        world.ask_unsigned("POST", "/bucket", &[kind], form.as_bytes())
+    });
 }
 
 #[test]

@@ -26,7 +26,7 @@ use super::target::{Query, Target};
 use super::watch::Watch;
 use super::xml::Writer;
 use crate::identity::{Holder, Temporary};
-use crate::policy::{ACCOUNT, Home, Policy};
+use crate::policy::{ACCOUNT, Flaw, Home, Policy};
 use crate::trace::Signer;
 
 const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
@@ -79,6 +79,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             self.inner.gate.owner_of_token(&head, arrival.now_ms)
         };
         let (owner, payload) = signer().await?;
+        watch.authenticated();
         if let Some(traced) = body.flight.traced() {
             let access_key = head.access_key().unwrap_or_default().to_owned();
             traced.is_signed_by(Some(Signer { access_key, user: owner.name.clone() }));
@@ -148,7 +149,7 @@ impl<'a> Wanted<'a> {
             if policy.chars().count() > POLICY_CHARACTERS_MAX {
                 return Err(invalid("The Policy has more than 2048 characters."));
             }
-            Policy::parse(policy.as_bytes(), Home::User).map_err(|reason| {
+            Policy::accept(policy.as_bytes(), Home::User).map_err(|Flaw { reason, .. }| {
                 Failure::new(Code::MalformedPolicy, format!("The Policy is not valid: {reason}."))
             })?;
         }

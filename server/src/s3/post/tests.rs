@@ -107,6 +107,12 @@ impl TestForm {
         world.send(&request, &body)
     }
 
+    /// Of a signed form.
+    pub(in crate::s3) fn policy_bytes(&self) -> usize {
+        let policy = self.fields.iter().find(|(name, _)| name == "policy").expect("it is signed");
+        BASE64.decode(&policy.1).expect("base64").len()
+    }
+
     pub(in crate::s3) fn signature(&self) -> &str {
         let found = self.fields.iter().find(|(name, _)| name == "x-amz-signature");
         &found.expect("it is signed").1
