@@ -29,6 +29,7 @@ pub mod object;
 pub mod outgoing;
 pub mod placement;
 pub mod policy;
+pub mod proxies;
 pub mod refusal;
 pub mod replace;
 pub mod replication;
