@@ -98,6 +98,7 @@ use crate::events::Listeners;
 use crate::identity::Identities;
 use crate::object::Store;
 use crate::outgoing::{Dialer, Runner};
+use crate::proxies::TrustedProxies;
 use crate::settings::{self, Adjustable, Basis};
 use crate::sign_in::{ldap, openid};
 use crate::trace::{Audit, Onlookers};
@@ -148,6 +149,7 @@ pub struct Settings {
     pub throttle: Throttle,
     /// Below these a host's name is a bucket's.
     pub domains: Domains,
+    pub trusted_proxies: TrustedProxies,
     /// Pages of these may use the server from a browser.
     pub origins: Origins,
 }
@@ -201,6 +203,7 @@ struct Inner<M: Mailbox, R: Runtime> {
     throttle: Throttle,
     requests_max: Cell<Option<NonZero<usize>>>,
     domains: Domains,
+    trusted_proxies: TrustedProxies,
     origins: RefCell<Origins>,
     health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthAnswer>>,
     metrics: Metrics,
@@ -268,6 +271,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             throttle: configured.throttle,
             requests_max: Cell::new(None),
             domains: configured.domains,
+            trusted_proxies: configured.trusted_proxies,
             origins: RefCell::new(configured.origins),
             health: node.health,
             metrics: node.metrics,

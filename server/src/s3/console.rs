@@ -104,13 +104,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             memory.release();
         }
         let work = async {
-            let now_ms = self.inner.runtime.wall().0;
             let visit = Visit {
                 server: self.clone(),
                 console: Rc::clone(console),
                 query: Target::parse("/", head.uri.query())?.query,
+                arrival: self.arrival(&head, peer),
                 head,
-                arrival: Arrival { peer, is_secure: self.inner.scheme == "https", now_ms },
                 watch: Rc::clone(watch),
             };
             visit.answer(&mut body).await

@@ -58,7 +58,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let head_bytes = head_bytes(&parts);
         self.inner.tally.received(head_bytes);
         let addressed = settle_host(parts.version, &parts.uri, &mut parts.headers);
-        let traced = self.trace(&parts, head_bytes, peer, &request_id);
+        let arrival = self.arrival(&parts, peer);
+        let traced = self.trace(&parts, head_bytes, arrival.peer, &request_id);
         let flight = Flight::new(&self.inner.tally, traced);
         let (method, uri) = (parts.method, parts.uri);
         let mut body = Incoming::new(body, &flight);
@@ -71,8 +72,6 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             hosted.is_none() && token_service::is_meant(&method, &uri, &parts.headers);
         let is_sign_in = hosted.is_none() && Step::of(&method, &uri).is_some();
         let is_beside_console = self.is_at_origin_of_console(&parts.headers);
-        let now_ms = self.inner.runtime.wall().0;
-        let arrival = Arrival { peer, is_secure: self.inner.scheme == "https", now_ms };
         let bucket = hosted.clone();
         let outcome = {
             // Pinned where it is made: it is large, and would be copied.

@@ -104,6 +104,7 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         if let Some(agent) = self.head.headers.get(USER_AGENT) {
             request.headers_mut().insert(USER_AGENT, agent.clone());
         }
+        request.extensions_mut().insert(self.arrival);
         visitor.sign(&mut request, &self.server)?;
         // The end of an earlier one, for the same archive, has made the connection seem idle.
         self.watch.request_begins();
