@@ -278,6 +278,7 @@ mod tests {
             takes_version_2: true,
             public_metrics: false,
             domains: Default::default(),
+            trusted_proxies: Default::default(),
             public_url: Default::default(),
             console: None,
             output: Output::default(),

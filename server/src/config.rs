@@ -21,6 +21,7 @@ use crate::memory;
 use crate::node::Seat;
 use crate::node::upkeep::UploadRest;
 use crate::object::ClassParity;
+use crate::proxies::TrustedProxies;
 use crate::refusal::Refusal;
 use crate::s3::{Domains, PublicUrl};
 use crate::settings::Adjustable;
@@ -57,6 +58,7 @@ pub struct Settings {
     /// Metrics may be read by anybody.
     pub public_metrics: bool,
     pub domains: Domains,
+    pub trusted_proxies: TrustedProxies,
     pub public_url: PublicUrl,
     pub output: Output,
     /// What the operator should know, and can serve with.
@@ -94,6 +96,7 @@ pub struct ServerConfig {
     pub takes_version_2: bool,
     pub public_metrics: bool,
     pub domains: Domains,
+    pub trusted_proxies: TrustedProxies,
     pub public_url: PublicUrl,
     pub output: Output,
 }
@@ -189,6 +192,7 @@ impl Settings {
             allow_buffered: switch(environment, "ALLOW_BUFFERED", false)? || server.allow_buffered,
             public_metrics: public_metrics(environment)?,
             domains: domains(environment)?,
+            trusted_proxies: trusted_proxies(environment)?,
             public_url: public_url(environment, &mut warnings),
             output: Output { json: global.json, quiet: global.quiet, anonymous: global.anonymous },
             warnings,
@@ -296,6 +300,19 @@ fn domains(environment: &Environment) -> Result<Domains, Refusal> {
             format!("{}={} cannot be understood", variable.name, variable.value),
             "it holds something that is no name of a domain",
             "write names separated by commas, without scheme or port: s3.example.com",
+        )
+    })
+}
+
+fn trusted_proxies(environment: &Environment) -> Result<TrustedProxies, Refusal> {
+    let Some(variable) = environment.get("TRUSTED_PROXIES") else {
+        return Ok(TrustedProxies::default());
+    };
+    TrustedProxies::parse(variable.value).map_err(|entry| {
+        Refusal::usage(
+            format!("{}={} is not valid", variable.name, variable.value),
+            format!("'{entry}' is neither an IP address nor a network"),
+            "write networks or addresses separated by commas: 10.0.0.0/8,192.0.2.1",
         )
     })
 }

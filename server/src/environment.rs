@@ -54,6 +54,7 @@ pub const VARIABLES: &[(&str, &str)] = &[
     ("CONFIRM", "see --confirm"),
     ("DOMAIN", "domains below which a host's name is a bucket's, separated by commas"),
     ("SERVER_URL", "where clients reach the server, for the addresses of objects in answers"),
+    ("TRUSTED_PROXIES", "networks of proxies whose X-Forwarded-For and -Proto count: none"),
     ("API_CORS_ALLOW_ORIGIN", "origins that browsers may ask from, as https://*.example.com: *"),
     ("API_STALE_UPLOADS_EXPIRY", "how long a multipart upload may rest: 24h"),
     ("API_STALE_UPLOADS_CLEANUP_INTERVAL", "how often it is looked for those: 6h"),

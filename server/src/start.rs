@@ -73,6 +73,7 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
         takes_version_2: settings.takes_version_2,
         public_metrics: settings.public_metrics,
         domains: settings.domains,
+        trusted_proxies: settings.trusted_proxies,
         public_url: settings.public_url,
         output: settings.output,
     })
@@ -146,6 +147,7 @@ fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
             spool: s3::Spool::default(),
             throttle: s3::Throttle::new(config.cluster.as_ref().map_or(1, |all| all.nodes.len())),
             domains: config.domains.clone(),
+            trusted_proxies: config.trusted_proxies.clone(),
             public_url: config.public_url.clone(),
             console: config.console.clone(),
             origins: config.adjustable.origins.clone(),

@@ -256,6 +256,7 @@ fn first_node(settings: Settings, space_bytes: &[u64]) -> ServerConfig {
         takes_version_2: true,
         public_metrics: false,
         domains: Default::default(),
+        trusted_proxies: Default::default(),
         output: Output::default(),
     }
 }
@@ -363,4 +364,13 @@ fn domains_and_origins_come_from_the_environment() {
     assert_eq!(Some(settings.domains), Domains::parse("s3.test,a.b"));
     assert_eq!(settings.adjustable.origins, Origins::parse("https://a"));
     assert!(decide(&["/data"], &[("MINIO_DOMAIN", "http://s3.test")]).is_err());
+}
+
+#[test]
+fn trusted_proxies_come_from_the_environment() {
+    let proxy = "10.0.0.1".parse().unwrap();
+    assert!(!decide(&["/data"], &[]).unwrap().trusted_proxies.contains(proxy));
+    let with = |value| decide(&["/data"], &[("BASALT_TRUSTED_PROXIES", value)]);
+    assert!(with("10.0.0.0/8").unwrap().trusted_proxies.contains(proxy));
+    assert!(with("nginx").is_err());
 }

@@ -3,7 +3,10 @@
 
 use std::net::IpAddr;
 
+use basalt_engine::seam::Runtime;
+use basalt_net::mailbox::Mailbox;
 use http::HeaderMap;
+use http::request::Parts;
 
 use super::{Authenticated, Identity, Proof, parse_decimal};
 use crate::object::{DAY_MS, Tags};
@@ -12,15 +15,28 @@ use crate::s3::error::{Code, Failure};
 use crate::s3::lock::words::{Asked, hold_name, mode_name};
 use crate::s3::operation::Operation;
 use crate::s3::request::Request;
-use crate::s3::tagging;
+use crate::s3::{Server, tagging};
 
 /// Where and when a request came.
 #[derive(Clone, Copy)]
 pub(in crate::s3) struct Arrival {
-    /// The other end of the connection. What a proxy says about its clients is not believed.
+    /// The other end of the connection, or the client that a trusted proxy reports.
     pub(in crate::s3) peer: IpAddr,
     pub(in crate::s3) is_secure: bool,
     pub(in crate::s3) now_ms: u64,
+}
+
+impl<M: Mailbox, R: Runtime> Server<M, R> {
+    /// A request that the console relays carries the [`Arrival`] of the browser's request.
+    pub(in crate::s3) fn arrival(&self, head: &Parts, peer: IpAddr) -> Arrival {
+        let (proxies, now_ms) = (&self.inner.trusted_proxies, self.inner.runtime.wall().0);
+        if let Some(relayed) = head.extensions.get::<Arrival>() {
+            return Arrival { now_ms, ..*relayed };
+        }
+        let is_secure = proxies.is_secure(peer, &head.headers);
+        let is_secure = is_secure.unwrap_or(self.inner.scheme == "https");
+        Arrival { peer: proxies.client(peer, &head.headers), is_secure, now_ms }
+    }
 }
 
 /// Keys whose values are headers of the request.

@@ -130,6 +130,7 @@ impl World {
             spool: Spool::default(),
             throttle: Throttle::new(1),
             domains: Domains::parse("s3.test").expect("a domain"),
+            trusted_proxies: Default::default(),
             origins: Origins::parse("https://*.example"),
         };
         change(&mut settings);
