@@ -83,6 +83,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         let request = headers;
         let mut headers = headers_of(&form)?;
+        super::request::remove_empty(&mut headers);
         refuse_headers(&headers)?;
         if form.get("x-minio-fanout-list").is_some() {
             return Err(Failure::not_implemented("The field x-minio-fanout-list"));

@@ -397,8 +397,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Operation::GetLifecycle => self.get_lifecycle(request, authorized).await,
             Operation::PutLifecycle => {
                 let document = document(request, authorized, body, watch).await?;
-                self.set_lifecycle(request.bucket(), &document).await?;
-                Ok(answer::empty(StatusCode::OK))
+                Box::pin(self.put_lifecycle(request, &document)).await
             }
             Operation::DeleteLifecycle => self.delete_lifecycle(request, authorized).await,
             Operation::GetReplication => Box::pin(self.get_replication(request)).await,
@@ -496,7 +495,9 @@ fn check_limits(uri: &Uri, headers: &HeaderMap) -> Result<(), Failure> {
         let text = format!("The URI has {uri_bytes} bytes; {URI_BYTES_MAX} are allowed.");
         return Err(Failure::new(Code::UriTooLong, text));
     }
-    let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    // The client does not choose the length of its session token.
+    let counted = headers.iter().filter(|(name, _)| *name != "x-amz-security-token");
+    let bytes: usize = counted.map(|(name, value)| name.as_str().len() + value.len()).sum();
     if bytes > HEADERS_BYTES_MAX {
         let text = format!("The headers have {bytes} bytes; {HEADERS_BYTES_MAX} are allowed.");
         let failure = Failure::new(Code::HeadersTooLarge, text);

@@ -334,6 +334,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let mut asker = asker(&authenticated, arrival);
         if !asker.is_root() {
             facts::add_headers(&mut asker.facts, headers)?;
+            facts::add_creation(&mut asker.facts, true);
             facts::add_tags(&mut asker.facts, tags);
             asker.add_protection(Asked::of(headers)?, arrival.now_ms);
             self.add_policy_if_any(&mut asker, bucket).await?;
