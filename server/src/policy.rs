@@ -21,7 +21,7 @@ pub use builtin::{BUILTIN, DENIAL};
 pub use cost::check_cost;
 pub use document::{Effect, Home, POLICY_BYTES_MAX};
 pub use flaw::Flaw;
-pub use json::Json;
+pub use json::{Json, compact};
 pub use key::{Fact, Facts, Key, Kind, Name};
 pub use principal::{ACCOUNT, Caller, USER_NAMES, is_user_name};
 pub use written::{combined, written};

@@ -283,6 +283,19 @@ impl Action {
     }
 }
 
+/// The actions of AWS KMS. Policies written for AWS name them beside S3's; no request here needs one.
+const OF_AWS_KMS: &str = "CancelKeyDeletion ConnectCustomKeyStore CreateAlias CreateCustomKeyStore \
+    CreateGrant CreateKey Decapsulate Decrypt DeleteAlias DeleteCustomKeyStore \
+    DeleteImportedKeyMaterial DeriveSharedSecret DescribeCustomKeyStores DescribeKey DisableKey \
+    DisableKeyRotation DisconnectCustomKeyStore EnableKey EnableKeyRotation Encapsulate Encrypt \
+    GenerateDataKey GenerateDataKeyPair GenerateDataKeyPairWithoutPlaintext \
+    GenerateDataKeyWithoutPlaintext GenerateMac GenerateRandom GetKeyLastUsage GetKeyPolicy \
+    GetKeyRotationStatus GetParametersForImport GetPublicKey ImportKeyMaterial ListAliases \
+    ListGrants ListKeyPolicies ListKeyRotations ListKeys ListResourceTags ListRetirableGrants \
+    PutKeyPolicy ReEncryptFrom ReEncryptTo ReplicateKey RetireGrant RevokeGrant RotateKeyOnDemand \
+    ScheduleKeyDeletion Sign TagResource UntagResource UpdateAlias UpdateCustomKeyStore \
+    UpdateKeyDescription UpdatePrimaryRegion Verify VerifyMac";
+
 /// Those that a policy can speak of.
 pub(super) fn all(home: Home<'_>) -> impl Iterator<Item = Action> {
     let is_possible = move |action: &Action| home.is_identity() || action.scope().is_of_s3();
@@ -290,7 +303,7 @@ pub(super) fn all(home: Home<'_>) -> impl Iterator<Item = Action> {
 }
 
 /// The actions that a statement's pattern names: `s3:Get*`, or `*` for all. Names are compared without
-/// case.
+/// case. The set is empty for a pattern that names only actions of AWS KMS.
 pub(super) fn named(pattern: &str, home: Home<'_>) -> Result<BTreeSet<Action>, String> {
     let nothing = Facts::default();
     let parse = |name| Pattern::parse(name, Syntax { wildcards: true, variables: false });
@@ -303,7 +316,12 @@ pub(super) fn named(pattern: &str, home: Home<'_>) -> Result<BTreeSet<Action>, S
                 prefix.eq_ignore_ascii_case(action.scope().prefix())
                     && name.matches_folded(action.name(), &nothing)
             };
-            all(home).filter(matches).collect()
+            let actions: BTreeSet<Action> = all(home).filter(matches).collect();
+            let is_kms = home.is_identity() && prefix.eq_ignore_ascii_case("kms");
+            if is_kms && OF_AWS_KMS.split(' ').any(|one| name.matches_folded(one, &nothing)) {
+                return Ok(actions);
+            }
+            actions
         }
     };
     if actions.is_empty() {

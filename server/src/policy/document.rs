@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use super::action::{self, Action, Scope};
 use super::condition::Condition;
 use super::flaw::Flaw;
-use super::json::Json;
+use super::json::{Json, compact};
 use super::key::{Facts, Key, Kind};
 use super::pattern::{Pattern, Syntax};
 use super::principal::{Principals, is_anybody};
 
-/// Longest policy, in bytes.
+/// Longest policy, in bytes without white space.
 pub const POLICY_BYTES_MAX: usize = 20 << 10;
 /// What stands before a resource's bucket. Accounts and regions have no meaning here.
 const RESOURCE_PREFIXES: [&str; 2] = ["arn:aws:s3:::", "arn:aws:s3::*:"];
@@ -62,8 +62,11 @@ pub(super) struct Statement {
 
 /// The statements of a document.
 pub(super) fn parse(text: &[u8], home: Home<'_>) -> Result<Vec<Statement>, Flaw> {
-    if text.len() > POLICY_BYTES_MAX {
-        return Err(format!("it has {} bytes; {POLICY_BYTES_MAX} are allowed", text.len()).into());
+    let bytes = compact(text).count();
+    if bytes > POLICY_BYTES_MAX {
+        let why =
+            format!("it has {bytes} bytes without white space; {POLICY_BYTES_MAX} are allowed");
+        return Err(why.into());
     }
     let summary = match text.trim_ascii_start().first() {
         Some(b'{') => "This policy contains invalid Json",
@@ -202,7 +205,12 @@ impl Statement {
         let listed: Vec<&str> =
             listed.iter().map(|one| if *one == "**" { "*" } else { one }).collect();
         let (mut resources, mut master_keys) = (Vec::new(), Vec::new());
+        let mut has_aws_keys = false;
         for (text, item) in listed.iter().zip(given.items()) {
+            if home.is_identity() && is_of_aws_kms(text) {
+                has_aws_keys = true;
+                continue;
+            }
             let name = text.strip_prefix(MASTER_KEY_PREFIX).filter(|_| home.is_identity());
             let (kind, pattern) = match name {
                 Some(name) => {
@@ -221,7 +229,7 @@ impl Statement {
                     .map_err(Flaw::of("Action does not apply to any resource(s) in statement"))?;
             }
             Home::User | Home::Declared if !not_actions => {
-                check_kinds(&named, &resources, &master_keys)?;
+                check_kinds(&named, &resources, has_aws_keys || !master_keys.is_empty())?;
             }
             _ => {}
         }
@@ -237,7 +245,7 @@ impl Statement {
             Scope::Keys => speaks_of_keys,
             Scope::Administration | Scope::Tokens => speaks_of_all,
         };
-        let actions = if not_actions {
+        let mut actions: BTreeSet<Action> = if not_actions {
             let others = |action: &Action| !named.iter().any(|named| named.contains(action));
             action::all(home).filter(others).filter(is_meant).collect()
         } else {
@@ -247,8 +255,14 @@ impl Statement {
             });
             meant.collect()
         };
+        if has_aws_keys && master_keys.is_empty() && !not_resources {
+            // Otherwise `kms:*` on a key of AWS would cover the calls here that name no key.
+            actions.retain(|action| action.scope() != Scope::Keys);
+        }
         let conditions = match get(members, "Condition") {
             None => Vec::new(),
+            // The statement never applies, and its condition keys may be those of AWS KMS.
+            Some(_) if actions.is_empty() && !not_actions => Vec::new(),
             Some(value) => conditions(value, home, variables).map_err(|flaw| flaw.at(value))?,
         };
         let principals = principals.map(|(value, negated)| {
@@ -288,6 +302,14 @@ fn resource(text: &str, home: Home<'_>, variables: bool) -> Result<Pattern, Stri
     Ok(pattern)
 }
 
+/// Whether a resource is a key or alias of AWS KMS, in any partition.
+fn is_of_aws_kms(text: &str) -> bool {
+    let mut fields = text.split(':');
+    fields.next() == Some("arn")
+        && fields.next().is_some_and(|partition| partition.starts_with("aws"))
+        && fields.next() == Some("kms")
+}
+
 /// The name of a master key that stands in its ARN.
 fn master_key(text: &str, name: &str, variables: bool) -> Result<Pattern, String> {
     if name.is_empty() || name.contains(['/', '\\', '.']) {
@@ -302,11 +324,11 @@ fn master_key(text: &str, name: &str, variables: bool) -> Result<Pattern, String
 fn check_kinds(
     named: &[BTreeSet<Action>],
     resources: &[Pattern],
-    master_keys: &[Pattern],
+    has_keys: bool,
 ) -> Result<(), String> {
     let applies = |action: &Action| match action.scope() {
         Scope::Service | Scope::Bucket | Scope::Object => !resources.is_empty(),
-        Scope::Keys => !master_keys.is_empty(),
+        Scope::Keys => has_keys,
         Scope::Administration | Scope::Tokens => true,
     };
     check_each(named, applies)
@@ -331,7 +353,7 @@ fn check_application(
 }
 
 fn check_each(named: &[BTreeSet<Action>], applies: impl Fn(&Action) -> bool) -> Result<(), String> {
-    match named.iter().find(|actions| !actions.iter().any(&applies)) {
+    match named.iter().find(|actions| !actions.is_empty() && !actions.iter().any(&applies)) {
         None => Ok(()),
         Some(actions) => {
             let action = actions.first().expect("a pattern names one");

@@ -69,6 +69,16 @@ impl Json {
     }
 }
 
+/// `text` without the white space outside of strings.
+pub fn compact(text: &[u8]) -> impl Iterator<Item = u8> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    text.iter().copied().filter(move |byte| {
+        is_quoted ^= *byte == b'"' && !is_escaped;
+        is_escaped = is_quoted && *byte == b'\\' && !is_escaped;
+        is_quoted || !byte.is_ascii_whitespace()
+    })
+}
+
 /// The line of each name and each value in valid JSON, in their order.
 fn beginnings(text: &[u8]) -> impl Iterator<Item = usize> {
     let (mut bytes, mut line) = (text.iter().peekable(), 1);

@@ -293,7 +293,8 @@ fn what_is_not_understood_is_refused_with_the_reason() {
         let document = format!(r#"{{{head}, "Statement": [{good}]}}"#);
         assert!(Policy::parse(document.as_bytes(), Home::Bucket(BUCKET)).is_err(), "{document}");
     }
-    let long = format!("{good}{}", " ".repeat(POLICY_BYTES_MAX));
+    assert!(parse(&format!("{good}{}", " ".repeat(POLICY_BYTES_MAX))).is_ok());
+    let long = vec![good.to_string(); POLICY_BYTES_MAX / 64].join(",");
     assert!(parse(&long).expect_err("too long").contains("bytes"));
 }
 
@@ -475,4 +476,36 @@ fn declared_users_administer_what_is_named() {
     let all = Policy::parse(text.as_bytes(), Home::Declared).expect("parses");
     let verdict = ask([&all], &user("alice"), Action::KeysKeyStatus, Resource::MasterKey("key"));
     assert_eq!(verdict, Verdict::Silent, "keys have to be named by their actions too");
+}
+
+#[test]
+fn statements_for_the_kms_of_aws_are_accepted_and_grant_nothing() {
+    let key = r#""Resource": "arn:aws:kms:us-east-1:123456789012:key/*""#;
+    let via = r#""Condition": {"StringEquals": {"kms:ViaService": "s3.us-east-1.amazonaws.com"}}"#;
+    for statement in [
+        format!(r#""Action": ["kms:DescribeKey", "kms:Decrypt", "kms:GenerateDataKey*"], {key}"#),
+        format!(r#""Action": ["kms:*", "kms:ListKeys"], {key}, {via}"#),
+        format!(r#""Action": "*", {key}"#),
+        r#""Action": "kms:ReEncrypt*", "Resource": "*""#.to_owned(),
+    ] {
+        let policy = of_user(&format!(r#"{{"Effect": "Allow", {statement}}}"#));
+        for resource in
+            [Resource::Service, Resource::MasterKey("key"), Resource::Object(BUCKET, "key")]
+        {
+            for action in Action::ALL {
+                assert_eq!(ask([&policy], &user("alice"), *action, resource), Verdict::Silent);
+            }
+        }
+    }
+    let mixed = of_user(
+        r#"{"Effect": "Allow", "Action": ["s3:GetObject", "kms:Decrypt"],
+        "Resource": ["arn:aws:s3:::bucket/*", "arn:aws-cn:kms:cn-north-1:1:key/a"]}"#,
+    );
+    let read =
+        |bucket| ask([&mixed], &user("alice"), Action::GetObject, Resource::Object(bucket, "key"));
+    assert_eq!([read(BUCKET), read("other")], [Verdict::Allowed, Verdict::Silent]);
+    for action in ["kms:Decript", "s3:GetObject"] {
+        let text = format!(r#"{{"Statement": {{"Effect": "Deny", "Action": "{action}", {key}}}}}"#);
+        assert!(Policy::parse(text.as_bytes(), Home::User).is_err(), "{action}");
+    }
 }

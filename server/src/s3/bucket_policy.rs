@@ -1,4 +1,4 @@
-//! The policy of a bucket: kept as it was put, answered byte for byte.
+//! The policy of a bucket: kept as it was put, and answered byte for byte unless only its compact form fits.
 //!
 //! Where S3 and MinIO answer a PUT differently, MinIO's own clients (`mc`, its consoles and SDKs) get MinIO's answer. Who
 //! may do it, and what a policy allows, never depends on the client.
@@ -19,10 +19,12 @@ use super::request::Request;
 use super::watch::Watch;
 use super::xml::Writer;
 use crate::encoding;
-use crate::policy::{Flaw, Home, Json, POLICY_BYTES_MAX, Policy};
+use crate::policy::{Flaw, Home, Json, POLICY_BYTES_MAX, Policy, compact};
 
 /// The setting of a bucket that holds its policy.
 pub(super) const POLICY: &str = "policy";
+/// Longest policy with its white space.
+const BODY_BYTES_MAX: usize = 128 << 10;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(super) async fn get_bucket_policy(
@@ -45,13 +47,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
         let bucket = request.bucket();
-        let long = || {
-            let text = format!("A policy has up to {POLICY_BYTES_MAX} bytes.");
-            let failure = Failure::new(Code::EntityTooLarge, text);
-            failure.with("MaxSizeAllowed", POLICY_BYTES_MAX.to_string())
-        };
-        let text =
-            document_within(POLICY_BYTES_MAX, long, request, authorized, body, watch).await?;
+        let long = || too_large(BODY_BYTES_MAX, "with");
+        let text = document_within(BODY_BYTES_MAX, long, request, authorized, body, watch).await?;
         match request.header("user-agent").is_some_and(|agent| agent.starts_with("MinIO ")) {
             true => self.set_policy_as_minio(bucket, text).await?,
             false => self.set_policy(bucket, text).await?,
@@ -88,11 +85,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         // Kept as plain UTF-8, which clients and all releases read.
         let text = encoding::decode(&text).map_err(|error| malformed(error.to_string().into()))?;
         let text = Bytes::from(text);
+        if compact(&text).count() > POLICY_BYTES_MAX {
+            return Err(too_large(POLICY_BYTES_MAX, "without"));
+        }
         let policy = Policy::accept(&text, Home::Bucket(bucket)).map_err(malformed)?;
         if policy.is_public() && self.public_access(bucket).await?.blocks_policy {
             let text = "The bucket's public access block lets nobody set a public policy.";
             return Err(Failure::new(Code::AccessDenied, text));
         }
+        // Nodes of earlier releases count the white space.
+        let text = if text.len() > POLICY_BYTES_MAX { compact(&text).collect() } else { text };
         Ok(self.store().set_bucket_setting(bucket, POLICY, Some(text)).await?)
     }
 
@@ -122,6 +124,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         xml.text("IsPublic", if is_public { "true" } else { "false" });
         Ok(answer::xml(xml.finish()))
     }
+}
+
+fn too_large(bytes_max: usize, with: &str) -> Failure {
+    let text = format!("A policy has up to {bytes_max} bytes {with} white space.");
+    Failure::new(Code::EntityTooLarge, text).with("MaxSizeAllowed", bytes_max.to_string())
 }
 
 /// Whether a document says so, and nothing else: a misspelt element must not end a policy.

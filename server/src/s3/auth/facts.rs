@@ -9,13 +9,13 @@ use http::HeaderMap;
 use http::request::Parts;
 
 use super::{Authenticated, Identity, Proof, parse_decimal};
-use crate::object::{DAY_MS, Tags};
+use crate::object::{Condition, DAY_MS, Tags};
 use crate::policy::{Caller, Fact, Facts, Key, Name};
 use crate::s3::error::{Code, Failure};
 use crate::s3::lock::words::{Asked, hold_name, mode_name};
 use crate::s3::operation::Operation;
 use crate::s3::request::Request;
-use crate::s3::{Server, tagging};
+use crate::s3::{Server, attributes, tagging};
 
 /// Where and when a request came.
 #[derive(Clone, Copy)]
@@ -153,6 +153,14 @@ pub(super) fn add_request(
     if matches!(request.operation, O::PutObject | O::PutTarball | O::CreateUpload | O::CopyObject) {
         add_protection(facts, Asked::of(&request.headers)?, now_ms);
     }
+    match request.operation {
+        O::PutObject | O::PutTarball | O::CopyObject | O::CompleteUpload => {
+            add_creation(facts, true)
+        }
+        O::CreateUpload | O::PutPart | O::CopyPart => add_creation(facts, false),
+        _ => {}
+    }
+    add_condition(facts, request);
     let sets_tags = match request.operation {
         O::PutObject | O::PutTarball | O::CreateUpload => true,
         O::CopyObject => tagging::are_replaced(&request.headers)?,
@@ -162,6 +170,31 @@ pub(super) fn add_request(
         add_tags(facts, &tagging::of_headers(&request.headers)?);
     }
     Ok(())
+}
+
+/// Whether a write makes an object, or only prepares one.
+pub(super) fn add_creation(facts: &mut Facts, creates: bool) {
+    facts.set(Key::Named(Name::ObjectCreation), Fact::Flag(creates));
+}
+
+/// Sets a key only for a condition that the operation enforces. `If-None-Match` with an ETag does not prevent an
+/// overwrite, so it sets none. The operation itself refuses a condition that is not valid.
+fn add_condition(facts: &mut Facts, request: &Request) {
+    let condition = match request.operation {
+        Operation::PutObject | Operation::CopyObject | Operation::CompleteUpload => {
+            attributes::write_condition(&request.headers)
+        }
+        Operation::DeleteObject if request.headers.contains_key("if-match") => {
+            attributes::delete_condition(&request.headers)
+        }
+        _ => return,
+    };
+    match condition {
+        Ok(Condition::Absent) => facts.set_text(Name::IfNoneMatch, "*"),
+        Ok(Condition::Present) => facts.set_text(Name::IfMatch, "*"),
+        Ok(Condition::Matches(etag)) => facts.set_text(Name::IfMatch, etag),
+        _ => {}
+    }
 }
 
 /// A header that counts must not have two values: another reader might take the other one.

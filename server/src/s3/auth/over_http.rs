@@ -1,5 +1,6 @@
 //! Policies over HTTP. Each test of a known class names the way in which others were got past.
 
+mod conditions;
 mod effects;
 mod facts;
 mod forced;
@@ -284,10 +285,10 @@ fn a_policy_is_put_got_and_deleted() {
         refused(&answer, 400, "MalformedPolicy");
         assert!(answer.element("Reason").contains(reason), "{answer:?}");
     }
-    let long = format!("{text}{}", " ".repeat(20 << 10));
+    let long = format!("{text}{}", " ".repeat(128 << 10));
     refused(&world.ask("PUT", "/bucket?policy", &[], long.as_bytes()), 400, "EntityTooLarge");
     // Refused for what it will be, before any of it has come.
-    let announced = [("content-length", "20481")];
+    let announced = [("content-length", "131073")];
     refused(&world.ask("PUT", "/bucket?policy", &announced, b""), 400, "EntityTooLarge");
     assert_eq!(world.ask("GET", "/bucket?policy", &[], b"").text(), text, "what was there stays");
     let full = format!("{text}{}", " ".repeat((20 << 10) - text.len()));
