@@ -46,6 +46,25 @@ pub struct Filter {
     pub is_bare: bool,
 }
 
+/// How a client wrote its rules. It changes nothing about what they do, and is stored apart from them, because nodes of
+/// earlier releases refuse rules with unknown fields.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Presentation {
+    /// The value of `x-amz-transition-default-minimum-object-size`.
+    pub minimum_size: Option<String>,
+    /// One for each rule, or none.
+    pub filters: Vec<Spelling>,
+}
+
+/// The elements that a filter was written with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Spelling {
+    pub has_filter: bool,
+    pub has_and: bool,
+    pub has_prefix: bool,
+}
+
 /// What becomes of a key's current version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -291,7 +291,6 @@ impl Creation {
         if let Some(child) = ["Location", "Bucket"].iter().find(|name| root.child(name).is_some()) {
             return Err(Failure::not_implemented(&format!("{child} of a new bucket")));
         }
-        root.allow(&["LocationConstraint", "Tags"])?;
         let location = root.child_text("LocationConstraint").map(|text| text.trim().to_owned());
         let tags = root.child("Tags").map(tagging::of_new_bucket).transpose()?;
         Ok(Self { location, tags: tags.unwrap_or_default() })

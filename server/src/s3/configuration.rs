@@ -182,12 +182,7 @@ impl PublicAccess {
     fn parse(document: &[u8]) -> Result<Self, Failure> {
         let root = xml::parse(document, Self::ROOT)?;
         root.allow(&Self::FLAGS)?;
-        let flag = |name: &str| match root.child_text(name).map(str::trim) {
-            None => Ok(false),
-            Some("true" | "TRUE") => Ok(true),
-            Some("false" | "FALSE") => Ok(false),
-            Some(_) => Err(malformed(&format!("{name} must be true or false"))),
-        };
+        let flag = |name: &str| root.flag(name).map(|flag| flag.unwrap_or(false));
         let [blocks_acls, ignores_acls, blocks_policy, restricts] = Self::FLAGS.map(flag);
         Ok(Self {
             blocks_acls: blocks_acls?,
@@ -233,10 +228,7 @@ impl Ownership {
 
     fn parse(document: &[u8]) -> Result<Self, Failure> {
         let root = xml::parse(document, "OwnershipControls")?;
-        root.allow(&["Rule"])?;
-        let [rule] = &root.children[..] else { return Err(malformed("it must hold one Rule")) };
-        rule.allow(&["ObjectOwnership"])?;
-        let named = rule.child_text("ObjectOwnership").and_then(Self::of_name);
+        let named = root.one("Rule")?.word("ObjectOwnership")?.and_then(Self::of_name);
         named.ok_or_else(|| malformed("ObjectOwnership is none of S3's"))
     }
 

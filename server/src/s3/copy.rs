@@ -245,7 +245,7 @@ impl Origin {
             Some((path, version)) => (path, Some(version)),
             None => (value, None),
         };
-        let version = version.map(parse_name).transpose()?;
+        let version = version.filter(|id| !id.is_empty()).map(parse_name).transpose()?;
         let path = decode(path, false).ok_or_else(|| invalid("Invalid copy source encoding"))?;
         let (bucket, key) = path
             .strip_prefix('/')

@@ -80,6 +80,7 @@ impl Rule {
                 "AllowedMethod" => parsed.methods.push(value),
                 "AllowedHeader" => parsed.headers.push(value),
                 "ExposeHeader" => parsed.exposed.push(value),
+                "MaxAgeSeconds" if value.is_empty() => {}
                 "MaxAgeSeconds" if parsed.max_age.is_none() => {
                     let text = "MaxAgeSeconds must be a whole number";
                     parsed.max_age = Some(value.parse().map_err(|_| malformed(text))?);

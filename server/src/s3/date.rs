@@ -94,19 +94,35 @@ pub(super) fn compact(ms: u64) -> String {
     moment(ms).format(COMPACT).expect("every field is there")
 }
 
-/// The milliseconds that `2013-05-24T00:00:00Z` names, with any fraction and offset.
+/// The milliseconds that `2013-05-24T00:00:00Z` names, with any fraction and offset. The seconds, the time, the
+/// offset and its colon may be left out, and the compact form is accepted; a time without an offset is in UTC.
 pub(super) fn parse_iso(text: &str) -> Option<u64> {
-    let nanos = OffsetDateTime::parse(text.trim(), &Rfc3339).ok()?.unix_timestamp_nanos();
-    u64::try_from(nanos / 1_000_000).ok()
+    let text = text.trim().to_ascii_uppercase();
+    if let Some(ms) = parse_compact(&text) {
+        return Some(ms);
+    }
+    let (day, rest) = text.split_once(['T', ' ']).unwrap_or((&text, "00:00"));
+    let (time, offset) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
+    let seconds = if time.len() == "00:00".len() { ":00" } else { "" };
+    let offset = match offset.split_at_checked("+00".len()) {
+        None if offset.is_empty() => "Z".to_owned(),
+        Some((hours, "")) => format!("{hours}:00"),
+        Some((hours, minutes)) if minutes.len() == 2 => format!("{hours}:{minutes}"),
+        _ => offset.to_owned(),
+    };
+    let moment = OffsetDateTime::parse(&format!("{day}T{time}{seconds}{offset}"), &Rfc3339).ok()?;
+    u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).ok()
 }
 
-/// The seconds that an HTTP date names, if `text` is one in any of the three forms.
+/// The seconds that an HTTP date names, in any of its three forms, or as mail writes it: with an offset, with `UTC`, or
+/// with one digit for the day.
 pub(super) fn parse_http(text: &str) -> Option<i64> {
+    let of_mail = || OffsetDateTime::parse(&text.replace(" UTC", " GMT"), &Rfc2822).ok();
     let parsed = PrimitiveDateTime::parse(text, HTTP)
         .or_else(|_| PrimitiveDateTime::parse(text, OF_ASCTIME))
         .ok()
-        .or_else(|| parse_rfc_850(text))?;
-    Some(parsed.assume_utc().unix_timestamp())
+        .or_else(|| parse_rfc_850(text));
+    parsed.map(PrimitiveDateTime::assume_utc).or_else(of_mail).map(OffsetDateTime::unix_timestamp)
 }
 
 /// Two digits name a year from 1970 to 2069: no object is older.
@@ -122,11 +138,7 @@ fn parse_rfc_850(text: &str) -> Option<PrimitiveDateTime> {
 
 /// The milliseconds that the date of a signed request names: compact, or as mail and HTTP write it.
 pub(super) fn parse_signed(text: &str) -> Option<u64> {
-    let written = || {
-        let seconds = parse_http(text)
-            .or_else(|| Some(OffsetDateTime::parse(text, &Rfc2822).ok()?.unix_timestamp()))?;
-        u64::try_from(seconds).ok()?.checked_mul(1000)
-    };
+    let written = || u64::try_from(parse_http(text)?).ok()?.checked_mul(1000);
     parse_compact(text).or_else(written)
 }
 
@@ -177,8 +189,11 @@ mod tests {
     }
 
     #[test]
-    fn http_dates_have_three_forms() {
+    fn http_dates_have_several_forms() {
         for text in [
+            "Sun, 6 Nov 1994 08:49:37 GMT",
+            "Sun, 06 Nov 1994 08:49:37 UTC",
+            "Sun, 06 Nov 1994 09:49:37 +0100",
             "Sun, 06 Nov 1994 08:49:37 GMT",
             "Sunday, 06-Nov-94 08:49:37 GMT",
             "Sun Nov  6 08:49:37 1994",
@@ -215,5 +230,10 @@ mod tests {
             assert_eq!(parse_compact(text), None, "{text}");
         }
         assert_eq!(parse_http("yesterday"), None);
+        for text in
+            ["", "2013", "2013-05-24T", "2013-05-32", "2013-05-24T00:00+1", "2013-05-24T00:00Zé"]
+        {
+            assert_eq!(parse_iso(text), None, "{text}");
+        }
     }
 }

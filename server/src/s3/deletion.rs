@@ -141,7 +141,7 @@ impl Deletions {
             return Err(malformed(&root.name));
         }
         root.allow(&["Quiet", "Object"])?;
-        let quiet = root.child_text("Quiet").is_some_and(|quiet| quiet.trim() == "true");
+        let quiet = root.flag("Quiet") == Ok(Some(true));
         let objects = root.children.iter().filter(|child| child.name == "Object");
         let entries = objects.map(Entry::parse).collect::<Result<Vec<_>, _>>()?;
         if entries.is_empty() || entries.len() > KEYS_MAX {

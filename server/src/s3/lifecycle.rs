@@ -11,10 +11,14 @@ use super::auth::Authorized;
 use super::error::{Code, Failure};
 use super::request::Request;
 use super::{Server, date, encoded};
-use crate::lifecycle::Rules;
+use crate::lifecycle::{Presentation, Rules};
 use crate::object::{ObjectInfo, Tags, Written};
 
 const EXPIRATION: HeaderName = HeaderName::from_static("x-amz-expiration");
+const MINIMUM_SIZE: HeaderName =
+    HeaderName::from_static("x-amz-transition-default-minimum-object-size");
+/// The first is the default: objects of any size are transitioned.
+const MINIMUM_SIZES: [&str; 2] = ["varies_by_storage_class", "all_storage_classes_128K"];
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(super) async fn get_lifecycle(
@@ -22,14 +26,38 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer<M, R>, Failure> {
-        let rules = self.store().rules(request.bucket()).await?;
-        let (_, rules) = rules.ok_or_else(|| Failure::of(Code::NoSuchLifecycleConfiguration))?;
-        Ok(answer::xml(document::write(&rules)))
+        let rules = self.store().presented_rules(request.bucket()).await?;
+        let (rules, Presentation { minimum_size, filters }) =
+            rules.ok_or_else(|| Failure::of(Code::NoSuchLifecycleConfiguration))?;
+        let mut answer = answer::xml(document::write(&rules, &filters));
+        answer::set(&mut answer, MINIMUM_SIZE, minimum_size.as_deref().unwrap_or(MINIMUM_SIZES[0]));
+        Ok(answer)
     }
 
-    pub(super) async fn set_lifecycle(&self, bucket: &str, text: &[u8]) -> Result<(), Failure> {
+    pub(super) async fn put_lifecycle(
+        &self,
+        request: &Request,
+        text: &[u8],
+    ) -> Result<Answer<M, R>, Failure> {
+        let minimum_size = request.header(MINIMUM_SIZE.as_str());
+        if let Some(other) = minimum_size.filter(|value| !MINIMUM_SIZES.contains(value)) {
+            let text = format!("{MINIMUM_SIZE} must be {}.", MINIMUM_SIZES.join(" or "));
+            return Err(Failure::argument(MINIMUM_SIZE.as_str(), other, text));
+        }
+        self.set_lifecycle(request.bucket(), text, minimum_size).await?;
+        let mut answer = answer::empty(StatusCode::OK);
+        answer::set(&mut answer, MINIMUM_SIZE, minimum_size.unwrap_or(MINIMUM_SIZES[0]));
+        Ok(answer)
+    }
+
+    pub(super) async fn set_lifecycle(
+        &self,
+        bucket: &str,
+        text: &[u8],
+        minimum_size: Option<&str>,
+    ) -> Result<(), Failure> {
         let has_lock = self.store().bucket(bucket).await?.lock.is_some();
-        let mut rules = document::parse(text)?;
+        let (mut rules, filters) = document::parse(text)?;
         if has_lock && rules.take_all_versions() {
             let text = "ExpiredObjectAllVersions and DelMarkerExpiration cannot be used in a bucket with object lock.";
             return Err(Failure::new(Code::InvalidArgument, text));
@@ -38,7 +66,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         for rule in rules.0.iter_mut().filter(|rule| rule.id.is_empty()) {
             rule.id = format!("{:032x}", self.inner.runtime.random_u128());
         }
-        Ok(self.store().set_rules(bucket, Some(&rules)).await?)
+        let presentation = Presentation { minimum_size: minimum_size.map(str::to_owned), filters };
+        Ok(self.store().set_presented_rules(bucket, Some(&rules), Some(&presentation)).await?)
     }
 
     pub(super) async fn delete_lifecycle(

@@ -520,9 +520,7 @@ mod tests {
         {
             assert_eq!(of(method, raw), Err(Code::MethodNotAllowed), "{method} {raw}");
         }
-        for raw in ["/b/k?versionId=x", "/b/k?versionId="] {
-            assert_eq!(of("DELETE", raw), Err(Code::InvalidArgument), "{raw}");
-        }
+        assert_eq!(of("DELETE", "/b/k?versionId=x"), Err(Code::InvalidArgument));
         assert_eq!(of("PUT", "/b/k?versionId=null"), Err(Code::InvalidArgument));
         assert_eq!(of("DELETE", "/b/k?uploadId=u&tagging"), Err(Code::InvalidArgument));
         assert_eq!(of("DELETE", "/b?versionId=null"), Err(Code::InvalidArgument));

@@ -17,6 +17,30 @@ pub(super) const OWNER_ID: &str =
     "6261736c74000000000000000000000000000000000000000000000000000001";
 pub(super) const OWNER_NAME: &str = "basalt";
 
+/// Optional headers that SDKs send empty when a program leaves the setting blank; a star stands for any ending. The source
+/// of a copy, conditions and digests are not listed: a write without them could destroy data.
+const ABSENT_IF_EMPTY: [&str; 19] = [
+    "x-amz-acl",
+    "x-amz-checksum-algorithm",
+    "x-amz-checksum-type",
+    "x-amz-copy-source-server-side-encryption-*",
+    "x-amz-expected-bucket-owner",
+    "x-amz-grant-*",
+    "x-amz-max-parts",
+    "x-amz-metadata-directive",
+    "x-amz-mfa",
+    "x-amz-object-lock-*",
+    "x-amz-object-ownership",
+    "x-amz-part-number-marker",
+    "x-amz-sdk-checksum-algorithm",
+    "x-amz-server-side-encryption*",
+    "x-amz-source-expected-bucket-owner",
+    "x-amz-storage-class",
+    "x-amz-tagging*",
+    "x-amz-transition-default-minimum-object-size",
+    "x-amz-website-redirect-location",
+];
+
 pub(super) struct Request {
     pub(super) operation: Operation,
     pub(super) target: Target,
@@ -31,12 +55,14 @@ impl Request {
     /// them.
     pub(super) fn new(
         method: &Method,
-        target: Target,
+        mut target: Target,
         mut headers: HeaderMap,
         hoisted: Vec<(String, String)>,
     ) -> Result<Self, Failure> {
         let (of_body, others) = hoisted.into_iter().partition(|(name, _)| states_checksum(name));
         merge(&mut headers, others)?;
+        remove_empty(&mut headers);
+        target.query.remove_if_empty("versionId");
         let operation = Operation::of(method, &target, &headers)?;
         // This one's checksum is of the object.
         if operation == Operation::CompleteUpload {
@@ -83,6 +109,22 @@ impl Request {
 
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).and_then(|value| value.to_str().ok())
+    }
+}
+
+/// Removes the optional headers that have no value. Call it after the signature, which covers them, is verified.
+pub(super) fn remove_empty(headers: &mut HeaderMap) {
+    let is_optional = |name: &HeaderName| {
+        ABSENT_IF_EMPTY.iter().any(|pattern| match pattern.strip_suffix('*') {
+            Some(beginning) => name.as_str().starts_with(beginning),
+            None => name == pattern,
+        })
+    };
+    let empty = headers.iter().filter(|(name, value)| value.is_empty() && is_optional(name));
+    for name in empty.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        if headers.get_all(&name).iter().all(HeaderValue::is_empty) {
+            headers.remove(name);
+        }
     }
 }
 

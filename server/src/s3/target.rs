@@ -107,6 +107,9 @@ impl Query {
     pub(super) fn iter(&self) -> impl Iterator<Item = &Parameter> {
         self.parameters.iter()
     }
+    pub(super) fn remove_if_empty(&mut self, name: &str) {
+        self.parameters.retain(|one| !one.value.is_empty() || one.name != name);
+    }
     /// A parameter that is there and not empty.
     pub(super) fn filled(&self, name: &str) -> Option<&str> {
         self.get(name).filter(|value| !value.is_empty())

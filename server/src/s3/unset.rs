@@ -135,14 +135,14 @@ fn private_acl() -> String {
 /// Whether a document grants full control to the owner, and nothing to anybody else.
 fn is_private_acl(document: &[u8]) -> Result<bool, Failure> {
     let root = xml::parse(document, "AccessControlPolicy")?;
-    root.allow(&["Owner", "AccessControlList"])?;
     let list = root
         .child("AccessControlList")
         .ok_or_else(|| xml::malformed("it lacks an AccessControlList"))?;
     list.allow(&["Grant"])?;
     let is_owners = |grant: &xml::Element| {
-        grant.child("Grantee").and_then(|grantee| grantee.child_text("ID")) == Some(OWNER_ID)
-            && grant.child_text("Permission") == Some("FULL_CONTROL")
+        grant.child("Grantee").and_then(|grantee| grantee.child_text("ID")).map(str::trim)
+            == Some(OWNER_ID)
+            && grant.child_text("Permission").map(str::trim) == Some("FULL_CONTROL")
     };
     Ok(!list.children.is_empty() && list.children.iter().all(is_owners))
 }

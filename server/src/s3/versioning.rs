@@ -70,15 +70,14 @@ pub(super) fn configuration(bucket: &Bucket) -> String {
 
 pub(super) fn parse(document: &[u8]) -> Result<(Versioning, Exempt), Failure> {
     let root = xml::parse(document, "VersioningConfiguration")?;
-    root.allow(&["Status", "MfaDelete", "MFADelete", "ExcludedPrefixes", "ExcludeFolders"])?;
-    let mfa = root.child_text("MfaDelete").or(root.child_text("MFADelete"));
+    let mfa = root.word("MfaDelete")?.or(root.word("MFADelete")?);
     match mfa {
         None | Some("Disabled") => {}
         Some("Enabled") => return Err(no_mfa()),
         Some(_) => return Err(malformed("MfaDelete must be Enabled or Disabled")),
     }
     let exempt = exempt(&root)?;
-    match root.child_text("Status") {
+    match root.child_text("Status").map(str::trim) {
         Some("Enabled") => Ok((Versioning::Enabled, exempt)),
         Some("Suspended") if exempt == Exempt::default() => Ok((Versioning::Suspended, exempt)),
         Some("Suspended") => {
@@ -95,15 +94,10 @@ pub(super) fn parse(document: &[u8]) -> Result<(Versioning, Exempt), Failure> {
 
 /// MinIO's extension: keys whose versions are not kept.
 fn exempt(root: &Element) -> Result<Exempt, Failure> {
-    let folders = match root.child_text("ExcludeFolders").map(str::trim) {
-        None | Some("" | "false") => false,
-        Some("true") => true,
-        Some(_) => return Err(malformed("ExcludeFolders must be true or false")),
-    };
+    let folders = root.flag("ExcludeFolders")?.unwrap_or(false);
     let mut prefixes = Vec::new();
-    for excluded in root.children.iter().filter(|child| child.name == "ExcludedPrefixes") {
-        excluded.allow(&["Prefix"])?;
-        for prefix in &excluded.children {
+    for excluded in root.all("ExcludedPrefixes") {
+        for prefix in excluded.all("Prefix") {
             check_key(prefix.text.as_bytes())?;
             if prefix.text.is_empty() || prefixes.len() == EXCLUDED_PREFIXES_MAX {
                 return Err(malformed(
@@ -160,7 +154,7 @@ mod tests {
         assert_eq!(of(both), Ok(Versioning::Suspended));
         assert_eq!(of(""), Err(Code::IllegalVersioningConfiguration));
         assert_eq!(of("<Status>enabled</Status>"), Err(Code::MalformedXml));
-        assert_eq!(of("<Other/>"), Err(Code::MalformedXml));
+        assert_eq!(of("<Other/>"), Err(Code::IllegalVersioningConfiguration));
         let none = "<Status>Enabled</Status><ExcludeFolders>false</ExcludeFolders>";
         assert_eq!(of(none), Ok(Versioning::Enabled));
         let excluded = "<ExcludedPrefixes><Prefix>tmp/</Prefix></ExcludedPrefixes>";

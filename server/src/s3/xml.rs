@@ -1,5 +1,5 @@
 //! XML in and out. Out: an own writer that escapes every value. In: a small tree, read with
-//! limits; DTDs, entities, processing instructions and CDATA tricks are refused, not interpreted.
+//! limits; DTDs and entities are refused, and processing instructions are ignored.
 
 use quick_xml::Reader;
 use quick_xml::events::Event;
@@ -146,6 +146,27 @@ impl Element {
     pub(super) fn leaf(&self, name: &str) -> Result<Option<&str>, Failure> {
         self.child(name).map(|child| child.allow(&[]).map(|()| child.text.as_str())).transpose()
     }
+    /// As [`Self::leaf`], of a keyword or number: without the white space around it, and `None` if it is empty.
+    pub(super) fn word(&self, name: &str) -> Result<Option<&str>, Failure> {
+        Ok(self.leaf(name)?.map(str::trim).filter(|word| !word.is_empty()))
+    }
+    /// A boolean as XML Schema spells it, in any case; `None` if it is absent or empty.
+    pub(super) fn flag(&self, name: &str) -> Result<Option<bool>, Failure> {
+        match self.word(name)?.map(str::to_ascii_lowercase).as_deref() {
+            None => Ok(None),
+            Some("true" | "1") => Ok(Some(true)),
+            Some("false" | "0") => Ok(Some(false)),
+            Some(_) => Err(malformed(&format!("{name} must be true or false"))),
+        }
+    }
+    /// The child of that name, which must occur exactly once.
+    pub(super) fn one(&self, name: &str) -> Result<&Element, Failure> {
+        let mut found = self.all(name);
+        match (found.next(), found.next()) {
+            (Some(child), None) => Ok(child),
+            _ => Err(malformed(&format!("{} must hold one {name}", self.name))),
+        }
+    }
     /// Fails unless it holds nothing but children: each of `once` at most once, and any of `repeated`.
     pub(super) fn allow_only(&self, once: &[&str], repeated: &[&str]) -> Result<(), Failure> {
         if !self.text.trim().is_empty() {
@@ -156,7 +177,7 @@ impl Element {
             None => self.allow(&[once, repeated].concat()),
         }
     }
-    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &Element> {
+    pub(super) fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Element> {
         self.children.iter().filter(move |child| child.name == name)
     }
     /// Fails unless every child is one of `known`.
@@ -170,11 +191,16 @@ impl Element {
 
 /// The root of `document`, which must be named `root`.
 pub(super) fn parse(document: &[u8], root: &str) -> Result<Element, Failure> {
+    parse_as(document, &[root])
+}
+
+/// The root of `document`, which must have one of these names.
+pub(super) fn parse_as(document: &[u8], roots: &[&str]) -> Result<Element, Failure> {
     if document.len() > DOCUMENT_BYTES_MAX {
         return Err(too_long(DOCUMENT_BYTES_MAX));
     }
     let element = parse_any(document)?;
-    if element.name == root { Ok(element) } else { Err(malformed(&element.name)) }
+    if roots.contains(&element.name.as_str()) { Ok(element) } else { Err(malformed(&element.name)) }
 }
 
 /// The root of `document`, whatever its name. The caller has limited its length.
@@ -232,10 +258,8 @@ impl Tree {
                     self.append(&resolve(&reference)?)?;
                     None
                 }
-                Event::Decl(_) | Event::Comment(_) => None,
-                Event::PI(_) | Event::DocType(_) => {
-                    return Err(malformed("it holds a DTD or an instruction"));
-                }
+                Event::Decl(_) | Event::Comment(_) | Event::PI(_) => None,
+                Event::DocType(_) => return Err(malformed("it holds a DTD")),
                 Event::Eof => break,
             };
             if let Some(element) = ended {
@@ -254,8 +278,14 @@ impl Tree {
 
     fn start(&mut self, name: &str, after_root: bool) -> Result<(), Failure> {
         self.elements += 1;
-        if self.open.len() >= DEPTH_MAX || self.elements > ELEMENTS_MAX || after_root {
-            return Err(malformed("it holds too many elements"));
+        if after_root {
+            return Err(malformed("it has more than one root element"));
+        }
+        if self.open.len() >= DEPTH_MAX {
+            return Err(malformed(&format!("it is nested deeper than {DEPTH_MAX} levels")));
+        }
+        if self.elements > ELEMENTS_MAX {
+            return Err(malformed(&format!("it has more than {ELEMENTS_MAX} elements")));
         }
         self.open.push(Element { name: name.to_owned(), ..Element::default() });
         Ok(())
@@ -338,7 +368,6 @@ mod tests {
             "<!DOCTYPE R [<!ENTITY e \"x\">]><R>&e;</R>",
             "<R>&e;</R>",
             "<R>&#0;</R>",
-            "<?php x?><R/>",
             &deep,
             &many,
             &long,

@@ -11,7 +11,7 @@ use basalt_engine::seam::{Moment, Runtime};
 use basalt_net::mailbox::Mailbox;
 
 use super::{ATTEMPTS, SYSTEM_SET, Value};
-use crate::lifecycle::Rules;
+use crate::lifecycle::{Presentation, Rules};
 use crate::object::error::{Error, Result};
 use crate::object::store::Store;
 
@@ -27,6 +27,10 @@ pub struct Edition(pub(in crate::object) u64);
 impl Edition {
     fn setting(self) -> String {
         format!("lifecycle/{:016x}", self.0)
+    }
+
+    fn presentation(self) -> String {
+        format!("lifecycle-presentation/{:016x}", self.0)
     }
 }
 
@@ -56,19 +60,49 @@ impl Editions {
 impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// No removal by the former rules begins when this has returned.
     pub async fn set_rules(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
+        self.set_presented_rules(bucket, rules, None).await
+    }
+
+    /// As [`Self::set_rules`], and stores how the client wrote them.
+    pub async fn set_presented_rules(
+        &self,
+        bucket: &str,
+        rules: Option<&Rules>,
+        presentation: Option<&Presentation>,
+    ) -> Result<()> {
         let new = rules.map(|_| Edition(self.runtime().random_u64()));
         if let Some((edition, rules)) = new.zip(rules) {
             self.require_upgraded(SYSTEM_SET, "a lifecycle rule").await?;
             let stored = serde_json::to_vec(rules).expect("texts, numbers and lists");
             self.set_bucket_setting(bucket, &edition.setting(), Some(stored.into())).await?;
+            if let Some(presentation) = presentation {
+                let stored = serde_json::to_vec(presentation).expect("texts, flags and lists");
+                self.set_bucket_setting(bucket, &edition.presentation(), Some(stored.into()))
+                    .await?;
+            }
         }
         let before = self.change_bucket(bucket, &|value| Value { rules: new, ..value }).await?;
-        if let Some(former) = before.rules.filter(|former| Some(*former) != new)
-            && let Err(error) = self.set_bucket_setting(bucket, &former.setting(), None).await
-        {
-            tracing::debug!(bucket, %error, "former lifecycle rules are left, without effect");
+        let former = before.rules.filter(|former| Some(*former) != new);
+        for setting in former.into_iter().flat_map(|it| [it.setting(), it.presentation()]) {
+            if let Err(error) = self.set_bucket_setting(bucket, &setting, None).await {
+                tracing::debug!(bucket, %error, "former lifecycle rules are left, without effect");
+            }
         }
         Ok(())
+    }
+
+    /// The current rules, and how they were written. Rules that an earlier release stored get the default presentation.
+    pub async fn presented_rules(&self, bucket: &str) -> Result<Option<(Rc<Rules>, Presentation)>> {
+        for _ in 0..ATTEMPTS {
+            let Some((edition, rules)) = self.rules(bucket).await? else { return Ok(None) };
+            let stored = self.bucket_setting(bucket, &edition.presentation()).await?;
+            // It is also missing if other rules have just replaced these.
+            if stored.is_some() || self.bucket(bucket).await?.rules == Some(edition) {
+                let presentation = stored.and_then(|stored| serde_json::from_slice(&stored).ok());
+                return Ok(Some((rules, presentation.unwrap_or_default())));
+            }
+        }
+        Err(Error::Conflict)
     }
 
     /// The rules that count now.

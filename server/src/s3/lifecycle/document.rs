@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use crate::lifecycle::{
-    Expiration, Filter, Noncurrent, NoncurrentTransition, Rule, Rules, Transition, When,
+    Expiration, Filter, Noncurrent, NoncurrentTransition, Rule, Rules, Spelling, Transition, When,
 };
 use crate::object::DAY_MS;
 use crate::s3::date;
@@ -16,7 +16,7 @@ use crate::s3::request::check_key;
 use crate::s3::xml::{self, Element, Writer, malformed};
 
 const RULES_MAX: usize = 1000;
-const ID_BYTES_MAX: usize = 255;
+const ID_CHARACTERS_MAX: usize = 255;
 
 const ROOT: &str = "LifecycleConfiguration";
 const LARGER: &str = "ObjectSizeGreaterThan";
@@ -35,10 +35,9 @@ fn invalid<T>(text: impl Into<String>) -> Result<T, Failure> {
     Err(Failure::new(Code::InvalidArgument, text.into()))
 }
 
-pub(super) fn parse(document: &[u8]) -> Result<Rules, Failure> {
+pub(super) fn parse(document: &[u8]) -> Result<(Rules, Vec<Spelling>), Failure> {
     // Some SDKs call it by the name of its type.
-    let root = xml::parse(document, ROOT)
-        .or_else(|_| xml::parse(document, "BucketLifecycleConfiguration"))?;
+    let root = xml::parse_as(document, &[ROOT, "BucketLifecycleConfiguration"])?;
     // MinIO exports when its rules were changed.
     root.allow_only(&["ExpiryUpdatedAt"], &["Rule"])?;
     if !(1..=RULES_MAX).contains(&root.all("Rule").count()) {
@@ -49,7 +48,14 @@ pub(super) fn parse(document: &[u8]) -> Result<Rules, Failure> {
     if !rules.iter().all(|rule| rule.id.is_empty() || ids.insert(&rule.id)) {
         return invalid("Rule ID must be unique. Found same ID for more than one rule");
     }
-    Ok(Rules(rules))
+    Ok((Rules(rules), root.all("Rule").map(spelling).collect()))
+}
+
+fn spelling(rule: &Element) -> Spelling {
+    let filter = rule.child("Filter");
+    let and = filter.and_then(|filter| filter.child("And"));
+    let has_prefix = and.or(filter).is_some_and(|inner| inner.child("Prefix").is_some());
+    Spelling { has_filter: filter.is_some(), has_and: and.is_some(), has_prefix }
 }
 
 fn rule(element: &Element) -> Result<Rule, Failure> {
@@ -57,7 +63,7 @@ fn rule(element: &Element) -> Result<Rule, Failure> {
     let days_in = |action, name| element.child(action).map(|one| days(one, name)).transpose();
     let rule = Rule {
         id: element.leaf("ID")?.unwrap_or_default().to_owned(),
-        is_enabled: match element.leaf("Status")? {
+        is_enabled: match element.word("Status")? {
             Some("Enabled") => true,
             Some("Disabled") => false,
             _ => return Err(malformed("Status must be Enabled or Disabled")),
@@ -73,8 +79,8 @@ fn rule(element: &Element) -> Result<Rule, Failure> {
             .map(noncurrent_transition)
             .transpose()?,
     };
-    if rule.id.len() > ID_BYTES_MAX {
-        return invalid(format!("The ID of a rule has at most {ID_BYTES_MAX} bytes."));
+    if rule.id.chars().count() > ID_CHARACTERS_MAX {
+        return invalid(format!("The ID of a rule has at most {ID_CHARACTERS_MAX} characters."));
     }
     if ACTIONS.iter().all(|name| element.child(name).is_none()) {
         return invalid("At least one action needs to be specified in a rule");
@@ -134,9 +140,8 @@ fn tag(element: &Element) -> Result<(String, String), Failure> {
 
 fn expiration(element: &Element) -> Result<Expiration, Failure> {
     element.allow_only(&["Days", "Date", LONE_MARKER, ALL_VERSIONS], &[])?;
-    let takes_all = value(element, ALL_VERSIONS)?.unwrap_or(false);
-    match (value(element, "Days")?, element.leaf("Date")?, value(element, LONE_MARKER)?, takes_all)
-    {
+    let takes_all = element.flag(ALL_VERSIONS)?.unwrap_or(false);
+    match (value(element, "Days")?, element.word("Date")?, element.flag(LONE_MARKER)?, takes_all) {
         (Some(0), ..) => invalid("'Days' for Expiration action must be a positive integer"),
         (Some(days), None, None | Some(false), false) => Ok(Expiration::Days(days)),
         (Some(days), None, None | Some(false), true) => Ok(Expiration::AllVersionsDays(days)),
@@ -158,7 +163,7 @@ fn midnight(text: &str) -> Result<u64, Failure> {
 
 fn transition(element: &Element) -> Result<Transition, Failure> {
     element.allow_only(&["Days", "Date", "StorageClass"], &[])?;
-    let when = match (value(element, "Days")?, element.leaf("Date")?) {
+    let when = match (value(element, "Days")?, element.word("Date")?) {
         // minio-go leaves out days that are zero.
         (days, None) => When::Days(days.unwrap_or(0)),
         (None | Some(0), Some(text)) => When::DateMs(midnight(text)?),
@@ -204,18 +209,22 @@ fn value<T: FromStr>(element: &Element, name: &str) -> Result<Option<T>, Failure
     value.or_else(|_| invalid(format!("{name} of {} has no valid value.", element.name)))
 }
 
-pub(in crate::s3) fn write(rules: &Rules) -> String {
+/// A rule without a spelling is written in the shortest form that has a `Filter`.
+pub(in crate::s3) fn write(rules: &Rules, spellings: &[Spelling]) -> String {
     let mut xml = Writer::s3(ROOT);
-    for rule in &rules.0 {
-        xml.element("Rule", |xml| write_rule(xml, rule));
+    for (index, rule) in rules.0.iter().enumerate() {
+        let has_prefix = rule.filter.is_of_keys_alone();
+        let usual = Spelling { has_filter: true, has_and: false, has_prefix };
+        let spelling = spellings.get(index).copied().unwrap_or(usual);
+        xml.element("Rule", |xml| write_rule(xml, rule, spelling));
     }
     xml.finish()
 }
 
-fn write_rule(xml: &mut Writer, rule: &Rule) {
+fn write_rule(xml: &mut Writer, rule: &Rule, spelling: Spelling) {
     xml.text("ID", &rule.id);
     xml.text("Status", if rule.is_enabled { "Enabled" } else { "Disabled" });
-    write_filter(xml, &rule.filter);
+    write_filter(xml, &rule.filter, spelling);
     if let Some(expiration) = rule.expiration {
         xml.element("Expiration", |xml| match expiration {
             Expiration::Days(days) => xml.number("Days", days.into()),
@@ -263,11 +272,13 @@ fn write_rule(xml: &mut Writer, rule: &Rule) {
 }
 
 /// Several conditions always stand in an `And`: else clients that edit rules would send back only one of them.
-fn write_filter(xml: &mut Writer, filter: &Filter) {
+fn write_filter(xml: &mut Writer, filter: &Filter, spelling: Spelling) {
     let sizes = [(LARGER, filter.larger_than), (SMALLER, filter.smaller_than)];
     let sizes = sizes.into_iter().filter_map(|(name, bound)| Some((name, bound?)));
-    let has_prefix = !filter.prefix.is_empty() || filter.is_of_keys_alone();
-    let count = usize::from(has_prefix) + filter.tags.len() + sizes.clone().count();
+    let count = usize::from(!filter.prefix.is_empty()) + filter.tags.len() + sizes.clone().count();
+    // minio-go writes an empty Prefix beside a size, without an And.
+    let has_empty_prefix = spelling.has_prefix && (spelling.has_and || count == 0);
+    let has_prefix = !filter.prefix.is_empty() || filter.is_bare || has_empty_prefix;
     let conditions = |xml: &mut Writer| {
         if has_prefix {
             xml.text("Prefix", &filter.prefix);
@@ -280,9 +291,11 @@ fn write_filter(xml: &mut Writer, filter: &Filter) {
         }
         sizes.for_each(|(name, bound)| xml.number(name, bound));
     };
-    match count {
-        1 if filter.is_bare => conditions(xml),
-        1 => xml.element("Filter", conditions),
-        _ => xml.element("Filter", |xml| xml.element("And", conditions)),
+    if filter.is_bare {
+        conditions(xml);
+    } else if count > 1 || spelling.has_and {
+        xml.element("Filter", |xml| xml.element("And", conditions));
+    } else if count == 1 || spelling.has_filter {
+        xml.element("Filter", conditions);
     }
 }

@@ -23,7 +23,10 @@ fn set(world: &World, rule: &str) -> Response {
 
 #[test]
 fn rules_are_answered_as_they_were_put() {
-    let answered = |rule: &str| write(&parse(&document(rule)).unwrap());
+    let answered = |rule: &str| {
+        let (rules, spellings) = parse(&document(rule)).unwrap();
+        write(&rules, &spellings)
+    };
     let both = format!("<Filter><And><Prefix> a</Prefix>{SIZE}</And></Filter>{DAY}");
     assert!(answered(&both.replace("<And>", "").replace("</And>", "")).contains(&both));
     let bare = format!("</Status><Prefix>a</Prefix>{DAY}");
@@ -143,4 +146,38 @@ fn what_is_set_side_by_side_is_all_kept() {
     for (_, target, ..) in requests {
         assert_eq!(world.ask("GET", target, &[], b"").element("Status"), "Enabled");
     }
+}
+
+#[test]
+fn filters_come_back_as_they_were_spelled() {
+    let world = world();
+    for filter in [
+        "",
+        "<Prefix></Prefix>",
+        "<Filter></Filter>",
+        "<Filter><Prefix></Prefix></Filter>",
+        "<Filter><And><Prefix>a</Prefix></And></Filter>",
+        &format!("<Filter>{SIZE}</Filter>"),
+        &format!("<Filter><And>{TAG}</And></Filter>"),
+        &format!("<Filter><And><Prefix></Prefix>{SIZE}</And></Filter>"),
+    ] {
+        assert_eq!(set(&world, &format!("{filter}{DAY}")).status, 200);
+        let answer = world.ask("GET", "/bucket?lifecycle", &[], b"");
+        assert!(answer.text().contains(&format!("</Status>{filter}{DAY}")), "{}", answer.text());
+    }
+}
+
+#[test]
+fn the_minimum_size_for_transitions_comes_back() {
+    let (world, name) = (world(), "x-amz-transition-default-minimum-object-size");
+    let put =
+        |headers: &[(&str, &str)]| world.ask("PUT", "/bucket?lifecycle", headers, &document(DAY));
+    let get = || world.ask("GET", "/bucket?lifecycle", &[], b"");
+    for value in ["varies_by_storage_class", "all_storage_classes_128K"] {
+        assert_eq!(put(&[(name, value)]).header(name), value);
+        assert_eq!(get().header(name), value);
+    }
+    refused(&put(&[(name, "other")]), 400, "InvalidArgument");
+    put(&[]);
+    assert_eq!(get().header(name), "varies_by_storage_class");
 }

@@ -106,21 +106,21 @@ fn hold_of(name: &str) -> Option<bool> {
 pub(super) fn parse_lock(document: &[u8]) -> Result<Lock, Failure> {
     let root = xml::parse(document, "ObjectLockConfiguration")?;
     root.allow_only(&["ObjectLockEnabled", "Rule"], &[])?;
-    if root.leaf("ObjectLockEnabled")? != Some("Enabled") {
+    if root.word("ObjectLockEnabled")? != Some("Enabled") {
         return Err(malformed("ObjectLockEnabled must be Enabled"));
     }
     let Some(rule) = root.child("Rule") else { return Ok(Lock::default()) };
     rule.allow_only(&["DefaultRetention"], &[])?;
     let default = rule.child("DefaultRetention").ok_or_else(|| malformed("its Rule is empty"))?;
     default.allow_only(&["Mode", "Days", "Years"], &[])?;
-    let mode = parse_mode(default.leaf("Mode")?)?;
+    let mode = parse_mode(default.word("Mode")?)?;
     let count = |text: &str, max: u16| {
-        text.trim().parse().ok().filter(|count| (1..=max).contains(count)).ok_or_else(|| {
+        text.parse().ok().filter(|count| (1..=max).contains(count)).ok_or_else(|| {
             let text = format!("Default retention period must be an integer from 1 to {max}.");
             Failure::new(Code::InvalidRetentionPeriod, text)
         })
     };
-    let period = match (default.leaf("Days")?, default.leaf("Years")?) {
+    let period = match (default.word("Days")?, default.word("Years")?) {
         (Some(days), None) => Period::Days(count(days, DAYS_MAX)?),
         (None, Some(years)) => Period::Years(count(years, YEARS_MAX)?),
         _ => return Err(malformed("DefaultRetention must have either Days or Years")),
@@ -147,10 +147,11 @@ pub(in crate::s3) fn lock_document(lock: Lock) -> String {
 
 /// An empty document asks for no retention.
 pub(super) fn parse_retention(document: &[u8]) -> Result<Asked, Failure> {
-    let root = xml::parse(document, "Retention")?;
+    // Some SDKs call it by the name of its type.
+    let root = xml::parse_as(document, &["Retention", "ObjectLockRetention"])?;
     root.allow_only(&["Mode", "RetainUntilDate"], &[])?;
-    let (mode, until) = (root.leaf("Mode")?, root.leaf("RetainUntilDate")?);
-    if mode.is_none_or(str::is_empty) && until.is_none() {
+    let (mode, until) = (root.word("Mode")?, root.word("RetainUntilDate")?);
+    if mode.is_none() && until.is_none() {
         return Ok(Asked::default());
     }
     let until_ms = until.and_then(date::parse_iso);
@@ -168,10 +169,9 @@ pub(in crate::s3) fn retention_document(retention: Retention) -> String {
 
 pub(super) fn parse_hold(document: &[u8]) -> Result<Asked, Failure> {
     // Some SDKs call it by the name of its type.
-    let root = xml::parse(document, "ObjectLockLegalHold")
-        .or_else(|_| xml::parse(document, "LegalHold"))?;
+    let root = xml::parse_as(document, &["LegalHold", "ObjectLockLegalHold"])?;
     root.allow_only(&["Status"], &[])?;
-    let is_held = root.leaf("Status")?.and_then(hold_of);
+    let is_held = root.word("Status")?.and_then(hold_of);
     let is_held = is_held.ok_or_else(|| malformed("Status must be ON or OFF"))?;
     Ok(Asked { retention: None, is_held: Some(is_held) })
 }

@@ -8,7 +8,7 @@ use crate::s3::request::check_key;
 use crate::s3::xml::{self, Element, Writer, malformed};
 
 const RULES_MAX: usize = 1000;
-const ID_BYTES_MAX: usize = 255;
+const ID_CHARACTERS_MAX: usize = 255;
 /// What S3 knows in a destination or among the criteria, and is not done here.
 const NOT_DONE: [&str; 6] = [
     "AccessControlTranslation",
@@ -26,7 +26,7 @@ fn invalid(text: String) -> Failure {
 pub(super) fn parse(document: &[u8]) -> Result<Rules, Failure> {
     let root = xml::parse(document, "ReplicationConfiguration")?;
     root.allow_only(&["Role"], &["Rule"])?;
-    if root.leaf("Role")?.is_some_and(|role| !role.is_empty()) {
+    if root.word("Role")?.is_some() {
         let text = "Role is not implemented; leave it empty, and name the ARN of a target in each Destination.";
         return Err(Failure::new(Code::NotImplemented, text));
     }
@@ -63,23 +63,23 @@ fn rule(rule: &Element) -> Result<Rule, Failure> {
     ];
     rule.allow_only(&known, &[])?;
     let id = rule.leaf("ID")?.unwrap_or_default().to_owned();
-    if id.len() > ID_BYTES_MAX {
-        return Err(malformed("the ID of a rule has 255 bytes at most"));
+    if id.chars().count() > ID_CHARACTERS_MAX {
+        return Err(malformed("the ID of a rule has 255 characters at most"));
     }
     if id.starts_with(SITE_RULE_PREFIX) {
         return Err(invalid(format!(
             "IDs that begin with {SITE_RULE_PREFIX} are for the rules of sites; choose another."
         )));
     }
-    let priority = rule.leaf("Priority")?.map_or(Ok(0), |number| number.trim().parse());
+    let priority = rule.word("Priority")?.map_or(Ok(0), str::parse);
     let destination =
         rule.child("Destination").ok_or_else(|| malformed("a rule without a Destination"))?;
     allow_done(destination, &["Bucket", "StorageClass"])?;
-    let arn = destination.leaf("Bucket")?.unwrap_or_default();
+    let arn = destination.word("Bucket")?.unwrap_or_default();
     let target = TargetId::of_arn(arn).ok_or_else(|| {
         invalid(format!("The destination '{arn}' is not the ARN of a remote target; `mc replicate add` sets one."))
     })?;
-    let class = destination.leaf("StorageClass")?.filter(|class| !class.is_empty());
+    let class = destination.word("StorageClass")?;
     if class.is_some_and(|class| !["STANDARD", "REDUCED_REDUNDANCY"].contains(&class)) {
         let text = "The StorageClass of a destination is STANDARD or REDUCED_REDUNDANCY.";
         return Err(Failure::new(Code::InvalidStorageClass, text));
@@ -106,16 +106,18 @@ fn rule(rule: &Element) -> Result<Rule, Failure> {
     })
 }
 
+/// A feature that is not implemented is accepted if its Status is Disabled.
 fn allow_done(element: &Element, done: &[&str]) -> Result<(), Failure> {
-    match NOT_DONE.iter().find(|name| element.child(name).is_some()) {
+    let is_asked = |name: &&&str| element.all(name).any(|one| status(one) != Ok(Some(false)));
+    match NOT_DONE.iter().find(is_asked) {
         Some(name) => Err(Failure::not_implemented(&format!("{name} in a replication rule"))),
-        None => element.allow_only(done, &[]),
+        None => element.allow_only(done, &NOT_DONE),
     }
 }
 
 fn status(element: &Element) -> Result<Option<bool>, Failure> {
-    match element.leaf("Status")? {
-        None | Some("") => Ok(None),
+    match element.word("Status")? {
+        None => Ok(None),
         Some("Enabled") => Ok(Some(true)),
         Some("Disabled") => Ok(Some(false)),
         Some(_) => {

@@ -283,6 +283,13 @@ fn rules_come_back_as_they_were_and_what_is_not_honoured_is_refused() {
         refused(&answer, status, code);
         assert!(answer.text().contains(word), "{answer:?}");
     }
+    let with_id = |characters| good.replace(">one<", &format!(">{}<", "é".repeat(characters)));
+    assert!(set_rules(here, &with_id(256)).text().contains("255 characters"));
+    let metrics = |status| in_destination(&format!("<Metrics><Status>{status}</Status></Metrics>"));
+    refused(&set_rules(here, &metrics("Enabled")), 501, "NotImplemented");
+    for rules in [with_id(255), metrics("Disabled")] {
+        assert_eq!(set_rules(here, &rules).status, 200);
+    }
     assert_eq!(set_rules(here, &good).status, 200);
     let told = here.ask("GET", "/bucket?replication", &[], b"");
     assert!(told.text().contains(filter) && told.text().contains(MARKERS), "{told:?}");

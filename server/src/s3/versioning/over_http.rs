@@ -179,7 +179,6 @@ fn versions_in_the_middle_can_be_removed() {
     refused(&get(&world, &format!("key?versionId={other}")), 404, "NoSuchVersion");
     refused(&get(&world, "key?versionId=null"), 404, "NoSuchVersion");
     refused(&get(&world, "key?versionId=x"), 400, "InvalidArgument");
-    refused(&get(&world, "key?versionId="), 400, "InvalidArgument");
 }
 
 #[test]
