@@ -43,6 +43,7 @@ pub use encryption::{Asked as AskedEncryption, CustomerKey, Fault as EncryptionF
 pub use error::{Error, Result};
 pub use expiry::{ExpiryCounts, Pass, Step};
 pub use get::ObjectBody;
+pub use metadata::HOLD_OFF;
 pub use payload::read::WindowCounts;
 #[cfg(test)]
 pub(crate) use payload::stage::Whole;

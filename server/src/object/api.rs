@@ -296,6 +296,8 @@ pub struct ObjectInfo {
     pub tags: Tags,
     pub checksums: Vec<Checksum>,
     pub protection: Protection,
+    /// `None` if no legal hold was ever set.
+    pub legal_hold: Option<bool>,
     /// Where it is encrypted.
     pub envelope: Option<Envelope>,
     /// That has its bytes.

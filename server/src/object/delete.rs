@@ -140,6 +140,10 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             Some(VersionName::Id { .. } | VersionName::Foreign(_)) => {
                 Ok(Deleted::absent(deletion.version))
             }
+            Some(VersionName::Null) if standing.is_none() => {
+                // The version may be locked meanwhile: a removal by name never becomes a delete marker.
+                Box::pin(self.remove_only_version(key, before, deletion, deleter, versioning)).await
+            }
             _ if !keeps => self.delete_only_version(key, &before, condition, versioning).await,
             _ => self.mark_deleted(key, &before, condition, versioning, rules).await,
         }
@@ -160,6 +164,34 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
         let write = Write::tombstone(key, self.tombstone(), condition, before);
         self.write_key(self.place.set, write.in_bucket(versioning)).await?;
         Ok(Deleted::default())
+    }
+
+    /// Removes the null version by name where no versions were kept when the key was `read`.
+    async fn remove_only_version(
+        &self,
+        key: Key,
+        mut read: KeyRead,
+        deletion: &Deletion,
+        deleter: Deleter,
+        versioning: Versioning,
+    ) -> Result<Deleted> {
+        for _ in 0..ATTEMPTS {
+            if keeps_versions(versioning, read.head()) {
+                let name = VersionName::Null;
+                return self.remove_version(&key, read, name, deletion, deleter, None).await;
+            }
+            let Some(live) = read.live() else {
+                return missing(&deletion.condition).map(|()| Deleted::absent(None));
+            };
+            deletion.condition.check(Some(live))?;
+            let unchanged = Condition::Record(live.operation());
+            match self.delete_only_version(key.clone(), &read, unchanged, versioning).await {
+                Err(Error::PreconditionFailed | Error::NoSuchKey) => {}
+                outcome => return outcome,
+            }
+            read = self.read_key(self.place.set, &key).await?;
+        }
+        Err(Error::Busy)
     }
 
     /// The current version gets a successor that says that the key is deleted, even where there is none.

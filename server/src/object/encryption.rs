@@ -64,6 +64,10 @@ pub enum Fault {
     WrongKey,
     #[error("the object is not encrypted in the way that the request says")]
     InVain,
+    #[error(
+        "the bucket blocks SSE-C writes; use another encryption, or change its BlockedEncryptionTypes"
+    )]
+    Blocked,
     /// All checksums hold, so no drive did that by accident.
     #[error("the encrypted object is not what was written: somebody has altered it on the drives")]
     Altered,

@@ -96,6 +96,8 @@ pub enum Error {
     ReplicationNeedsVersions,
     #[error("the replication rules of the bucket cannot be read; put them again")]
     ReplicationUnreadable,
+    #[error("tags and metadata take {bytes} bytes together; {bytes_max} are allowed")]
+    TagsTooLarge { bytes: usize, bytes_max: usize },
     /// What a version was to be given cannot be.
     #[error("{0}")]
     InvalidAnnex(&'static str),

@@ -9,10 +9,10 @@ use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
 
 use super::api::{ObjectInfo, ObjectPart, Span, StorageClass};
-use super::encryption::envelope_of;
+use super::encryption::{Asked, envelope_of};
 use super::error::{Error, Result};
 use super::home::Home;
-use super::metadata::{decode_checksums, decode_metadata, parts_in};
+use super::metadata::{decode_with_hold, parts_in, read_checksums};
 use super::payload::manifest::{self, Manifest};
 use super::payload::read::{PayloadReader, Turn};
 use super::store::{Known, Store};
@@ -29,7 +29,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         key: &Bytes,
         version: Option<VersionName>,
     ) -> Result<ObjectInfo> {
-        Ok(self.object(bucket, key, version, false).await?.info())
+        Ok(self.object(bucket, key, version, false).await?.info(self.asked()))
     }
 
     /// Calls `select` once with what the object is; it answers which bytes to read (`None`: none,
@@ -42,7 +42,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         select: impl FnOnce(&ObjectInfo) -> Option<Span>,
     ) -> Result<(ObjectInfo, Option<ObjectBody<M, R>>)> {
         let object = self.object(bucket, key, version, true).await?;
-        let info = object.info();
+        let info = object.info(self.asked());
         let Some(span) = select(&info) else { return Ok((info, None)) };
         let body = self.body(&object.key, &object.record, object.copy, span).await?.in_line();
         Ok((info, Some(body)))
@@ -56,7 +56,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         version: Option<VersionName>,
     ) -> Result<(ObjectInfo, Vec<ObjectPart>)> {
         let object = self.object(bucket, key, version, false).await?;
-        Ok((object.info(), self.parts_of(&object.key, &object.record).await?))
+        Ok((object.info(self.asked()), self.parts_of(&object.key, &object.record).await?))
     }
 
     /// As [`Self::get`], for who wants to choose among the object's parts.
@@ -68,7 +68,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         select: impl FnOnce(&ObjectInfo, &[ObjectPart]) -> Option<Span>,
     ) -> Result<(ObjectInfo, Vec<ObjectPart>, Option<ObjectBody<M, R>>)> {
         let object = self.object(bucket, key, version, true).await?;
-        let (info, parts) = (object.info(), self.parts_of(&object.key, &object.record).await?);
+        let (info, parts) =
+            (object.info(self.asked()), self.parts_of(&object.key, &object.record).await?);
         let Some(span) = select(&info, &parts) else { return Ok((info, parts, None)) };
         let body = self.body(&object.key, &object.record, object.copy, span).await?.in_line();
         Ok((info, parts, Some(body)))
@@ -217,12 +218,18 @@ pub(super) struct Object {
 }
 
 impl Object {
-    /// What a data record says to clients.
-    fn info(&self) -> ObjectInfo {
+    /// What a data record says to a client that has `asked` for that encryption.
+    fn info(&self, asked: Option<&Asked>) -> ObjectInfo {
         let record = &self.record;
         assert_eq!(record.kind(), Kind::Data);
-        let (metadata, tags) = decode_metadata(record.metadata()).unwrap_or_default();
+        let (metadata, tags, is_hold_off) = decode_with_hold(record.metadata()).unwrap_or_default();
         let annex = record.annex();
+        let (envelope, is_held) =
+            (envelope_of(&annex).unwrap_or_default(), annex.protection.is_held);
+        let checksums = read_checksums(record.checksums(), || match asked? {
+            Asked::Customer(key) => envelope.as_ref()?.open(&key.0),
+            Asked::Server | Asked::Master { .. } => None,
+        });
         ObjectInfo {
             operation: record.operation(),
             size: record.size(),
@@ -234,8 +241,9 @@ impl Object {
             tags,
             protection: annex.protection,
             tier: tier_of(&annex),
-            envelope: envelope_of(&annex).unwrap_or_default(),
-            checksums: decode_checksums(record.checksums()).unwrap_or_default(),
+            legal_hold: (is_held || is_hold_off).then_some(is_held),
+            envelope,
+            checksums: checksums.unwrap_or_default(),
         }
     }
 }

@@ -4,12 +4,16 @@
 //! Metadata: pairs, each name length (u16), value length (u16), name, value; little-endian. A pair
 //! is a header, or a tag where its name begins with `tag:`, which no header's name can, or the tab of
 //! its replication. That is read as the header of its status, and no header is ever written as one.
+//! A legal hold that is off, and not just unset, is the pair of its header.
 //! Checksums: for each, algorithm (u8), composite (u8, 0 or 1), then the value, whose length the
-//! algorithm gives. The number 255 ends them: what follows is the part table.
+//! algorithm gives. The number 255 ends them: what follows is the part table. The number 254 in
+//! the first place says that they follow encrypted with the object's key.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::api::{Algorithm, Checksum, Metadata, Tags};
+use super::encryption::envelope::ObjectKey;
+use super::error::{Error, Result};
 
 const TAG_PREFIX: &str = "tag:";
 /// The status follows.
@@ -17,6 +21,24 @@ const TAB_PREFIX: &str = "replication:";
 const STATUS: &str = "x-amz-replication-status";
 /// In the place of an algorithm: the part table follows.
 const PARTS_FOLLOW: u8 = 255;
+/// In the place of the first algorithm. Earlier releases read it as no checksums.
+const ENCRYPTED: u8 = 254;
+/// Marks a legal hold that was set to off. Earlier releases refuse a record with an unknown flag, and send this pair
+/// as the header that it is.
+pub const HOLD_OFF: (&str, &str) = ("x-amz-object-lock-legal-hold", "OFF");
+/// The pairs of headers and tags together: the rest of a record is for parts, checksums and the replication status.
+const PAIRS_BYTES_MAX: usize = 13_648;
+
+/// Fails unless the headers and tags in encoded `metadata` fit into a record.
+pub(super) fn check_length(metadata: &Bytes) -> Result<()> {
+    if metadata.len() <= PAIRS_BYTES_MAX {
+        return Ok(());
+    }
+    match with_tab(metadata.clone(), None).len() {
+        ..=PAIRS_BYTES_MAX => Ok(()),
+        bytes => Err(Error::TagsTooLarge { bytes, bytes_max: PAIRS_BYTES_MAX }),
+    }
+}
 
 pub(super) fn encode_metadata(metadata: &Metadata, tags: &Tags) -> Bytes {
     let mut out = BytesMut::new();
@@ -38,19 +60,25 @@ fn put_pair(prefix: &str, name: &str, value: &str, out: &mut BytesMut) {
     out.put_slice(value.as_bytes());
 }
 
-/// What [`encode_metadata`] wrote; `None` if the bytes are anything else.
+/// What [`encode_metadata`] wrote, without [`HOLD_OFF`]; `None` if the bytes are anything else.
 pub(super) fn decode_metadata(bytes: Bytes) -> Option<(Metadata, Tags)> {
-    let (mut metadata, mut tags) = (Metadata::new(), Tags::new());
+    decode_with_hold(bytes).map(|(metadata, tags, _)| (metadata, tags))
+}
+
+/// As [`decode_metadata`], and whether the legal hold was set to off.
+pub(super) fn decode_with_hold(bytes: Bytes) -> Option<(Metadata, Tags, bool)> {
+    let (mut metadata, mut tags, mut is_hold_off) = (Metadata::new(), Tags::new(), false);
     for (name, value) in decode_pairs(bytes)? {
         match name.strip_prefix(TAG_PREFIX) {
             Some(key) => tags.push((key.to_owned(), value)),
+            None if name == HOLD_OFF.0 => is_hold_off = true,
             None => metadata.push(match name.strip_prefix(TAB_PREFIX) {
                 Some(status) => (STATUS.to_owned(), status.to_owned()),
                 None => (name, value),
             }),
         }
     }
-    Some((metadata, tags))
+    Some((metadata, tags, is_hold_off))
 }
 
 /// The status of a version's replication, and the words of its tab.
@@ -61,13 +89,37 @@ pub(super) fn tab_in(metadata: Bytes) -> Option<(String, String)> {
 
 /// The same metadata with that tab, or with none.
 pub(super) fn with_tab(metadata: Bytes, tab: Option<(&str, &str)>) -> Bytes {
+    let tab = tab.map(|(status, words)| (TAB_PREFIX, status, words));
+    replaced(metadata, TAB_PREFIX, tab)
+}
+
+/// The same metadata with these tags in place of its own.
+pub(super) fn with_tags(metadata: Bytes, tags: &Tags) -> Result<Bytes> {
+    let tags = tags.iter().map(|(key, value)| (TAG_PREFIX, key.as_str(), value.as_str()));
+    let metadata = replaced(metadata, TAG_PREFIX, tags);
+    check_length(&metadata).map(|()| metadata)
+}
+
+/// The same metadata after the legal hold was set. A hold can be lifted even if the mark does not fit.
+pub(super) fn with_hold(metadata: Bytes, is_held: bool) -> Bytes {
+    let mark = (!is_held).then_some(("", HOLD_OFF.0, HOLD_OFF.1));
+    let marked = replaced(metadata.clone(), HOLD_OFF.0, mark);
+    if is_held || check_length(&marked).is_ok() { marked } else { metadata }
+}
+
+/// Replaces the pairs whose names begin with `beginning` by `new`: prefix, name and value.
+fn replaced<'a>(
+    metadata: Bytes,
+    beginning: &str,
+    new: impl IntoIterator<Item = (&'a str, &'a str, &'a str)>,
+) -> Bytes {
     let Some(pairs) = decode_pairs(metadata.clone()) else { return metadata };
     let mut out = BytesMut::new();
-    for (name, value) in pairs.iter().filter(|(name, _)| !name.starts_with(TAB_PREFIX)) {
+    for (name, value) in pairs.iter().filter(|(name, _)| !name.starts_with(beginning)) {
         put_pair("", name, value, &mut out);
     }
-    if let Some((status, words)) = tab {
-        put_pair(TAB_PREFIX, status, words, &mut out);
+    for (prefix, name, value) in new {
+        put_pair(prefix, name, value, &mut out);
     }
     out.freeze()
 }
@@ -88,9 +140,30 @@ fn decode_pairs(mut bytes: Bytes) -> Option<Vec<(String, String)>> {
     Some(pairs)
 }
 
-/// Checksums, then the part table of an object in parts.
-pub(super) fn encode_checksums_and_parts(checksums: &[Checksum], parts: &Bytes) -> Bytes {
-    let mut out = BytesMut::from(encode_checksums(checksums));
+/// The checksums of a whole object as its record holds them. Under a customer's key they are encrypted: the checksum
+/// of a few bytes is as good as the bytes.
+pub(super) fn stored_checksums(checksums: &[Checksum], key: Option<&ObjectKey>) -> Bytes {
+    let encoded = encode_checksums(checksums);
+    match key.filter(|key| key.envelope.is_of_customer()) {
+        Some(key) => [&[ENCRYPTED][..], &key.encrypt_checksums(&encoded)].concat().into(),
+        None => encoded,
+    }
+}
+
+/// What [`stored_checksums`] wrote. `key` is called only for encrypted checksums.
+pub(super) fn read_checksums(
+    stored: Bytes,
+    key: impl FnOnce() -> Option<ObjectKey>,
+) -> Option<Vec<Checksum>> {
+    match stored.split_first() {
+        Some((&ENCRYPTED, encrypted)) => decode_checksums(key()?.decrypt_checksums(encrypted)?),
+        _ => decode_checksums(stored),
+    }
+}
+
+/// Encoded checksums, then the part table of an object in parts.
+pub(super) fn encode_checksums_and_parts(checksums: Bytes, parts: &Bytes) -> Bytes {
+    let mut out = BytesMut::from(checksums);
     out.put_u8(PARTS_FOLLOW);
     out.put_slice(parts);
     out.freeze()
@@ -172,9 +245,23 @@ mod tests {
         assert_eq!(decode_checksums(encode_checksums(&checksums)), Some(checksums.clone()));
         assert_eq!(parts_in(encode_checksums(&checksums)), None);
         let parts = Bytes::from_static(b"table");
-        let both = encode_checksums_and_parts(&checksums, &parts);
+        let both = encode_checksums_and_parts(encode_checksums(&checksums), &parts);
         assert_eq!(decode_checksums(both.clone()), Some(checksums));
         assert_eq!(parts_in(both), Some(parts));
+    }
+
+    #[test]
+    fn checksums_under_a_customer_key_are_encrypted() {
+        let new_key = || ObjectKey::new(&crate::object::Encryption::Customer, &[1; 32]);
+        let key = new_key();
+        let checksums =
+            [Checksum { algorithm: Algorithm::Sha1, value: vec![7; 20], composite: false }];
+        let stored = stored_checksums(&checksums, Some(&key));
+        assert!(!stored.windows(20).any(|there| there == [7; 20]));
+        // As earlier releases read them.
+        assert_eq!((decode_checksums(stored.clone()), parts_in(stored.clone())), (None, None));
+        assert_eq!(read_checksums(stored.clone(), || Some(new_key())), None);
+        assert_eq!(read_checksums(stored, || Some(key)).unwrap(), checksums);
     }
 
     #[test]

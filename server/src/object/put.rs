@@ -16,7 +16,7 @@ use super::error::Result;
 use super::home::Home;
 use super::key::head::KeyRead;
 use super::key::register::Write;
-use super::metadata::{encode_checksums, encode_metadata};
+use super::metadata::{check_length, encode_metadata, stored_checksums};
 use super::payload::layout;
 use super::payload::stage::Staged;
 use super::replication::{Original, owe_new};
@@ -48,6 +48,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         original: Option<Original>,
         body: &mut impl Source,
     ) -> Result<Written> {
+        let metadata = encode_metadata(&put.metadata, &put.tags);
+        check_length(&metadata)?;
         let look = async |home: Home<M, R>| {
             let (bucket, key, before) = home.look(&put.bucket, &put.key).await?;
             home.check_condition(home.place.set, &key, &before, &put.condition).await?;
@@ -57,6 +59,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let looked = self.at_home_to_write(&put.bucket, &put.key, look).await?;
         let (home, bucket, key, before) = looked;
         let versioning = bucket.versioning_of(&put.key);
+        self.check_not_blocked(&put.bucket).await?;
         let wanted = self.wanted(bucket.encryption.as_ref().map(DefaultEncryption::asked));
         let object_key = self.new_key(home.place.set, wanted).await?;
         let envelope = object_key.as_ref().map(|key| key.envelope.clone());
@@ -73,11 +76,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let bytes = ObjectKey::payload_bytes(object_key.as_ref(), put.size);
         let layout = self.layout(operation, home.place, put.class, bytes, 0, &before)?;
         let staged = self.stage_body((&key, operation), layout, object_key.as_ref(), body).await?;
-        let mut fields = Fields { annex, ..self.version_fields(&put, &staged) };
-        if envelope.as_ref().is_some_and(|envelope| envelope.is_of_customer()) {
-            // That of a few bytes is as good as the bytes.
-            fields.checksums.clear();
-        }
+        let checksums = stored_checksums(&staged.checksums, object_key.as_ref());
+        let mut fields =
+            Fields { annex, checksums, metadata, ..self.version_fields(&put, &staged) };
         if let Some(lock) = bucket.lock {
             fields.annex.protection = lock.protection(fields.annex.protection, fields.modified_ms);
         }
@@ -133,8 +134,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             etag: Etag { md5: staged.sums.md5, parts: 0 },
             form: if staged.layout.is_some() { PayloadForm::Inline } else { PayloadForm::None },
             payloads: staged.layout.iter().cloned().collect(),
-            checksums: encode_checksums(&staged.checksums),
-            metadata: encode_metadata(&put.metadata, &put.tags),
+            checksums: Default::default(),
+            metadata: Default::default(),
             annex: Default::default(),
         }
     }

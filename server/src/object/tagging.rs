@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::api::{Tags, Versioning};
 use super::error::Result;
 use super::home::Home;
-use super::metadata::{decode_metadata, encode_metadata};
+use super::metadata::with_tags;
 use super::replication::owe_change;
 use super::replication::tab::Tab;
 use super::store::Store;
@@ -32,8 +32,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let rules = self.replication_of(&found, key).await?;
         let change = |fields: &mut Fields| {
             let tab = Tab::of(fields.metadata.clone());
-            let (metadata, _) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
-            fields.metadata = encode_metadata(&metadata, tags);
+            fields.metadata = with_tags(fields.metadata.clone(), tags)?;
             owe_change(fields, tab, rules.as_deref(), key);
             Ok(())
         };

@@ -177,9 +177,18 @@ impl TestStore {
 
     /// A store over the same drives that knows the maps which this one knows now, and nothing else.
     pub(crate) fn other_core(&self) -> Store<TestMailbox, SimRuntime> {
+        self.core_over(self.mailbox.clone())
+    }
+
+    /// As [`Self::other_core`], whose requests alone take up to `way` to reach the drives.
+    pub(crate) fn distant_core(&self, way: Duration) -> Store<TestMailbox, SimRuntime> {
+        self.core_over(TestMailbox { way: Rc::new(Cell::new(way)), ..self.mailbox.clone() })
+    }
+
+    fn core_over(&self, mailbox: TestMailbox) -> Store<TestMailbox, SimRuntime> {
         let maps = self.store.sets().map(|set| self.store.map(set)).collect();
         let deployment = Deployment { maps, ..self.deployment.clone() };
-        Store::new(self.mailbox.clone(), self.runtime.clone(), deployment)
+        Store::new(mailbox, self.runtime.clone(), deployment)
     }
 
     /// As it is once every node is known to run this release.

@@ -5,11 +5,12 @@
 
 use std::borrow::Cow;
 
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::error::{Code, Failure};
+use super::lock::words::HOLD;
 use super::{date, encoded_word};
-use crate::object::{Condition, Metadata, ObjectInfo, Span, StorageClass};
+use crate::object::{Condition, HOLD_OFF, Metadata, ObjectInfo, Span, StorageClass};
 
 /// Content headers that are kept with an object.
 pub(super) const CONTENT_HEADERS: [&str; 6] = [
@@ -54,6 +55,10 @@ pub(super) fn metadata(headers: &HeaderMap) -> Result<Metadata, Failure> {
         }
         metadata.push((name_text.to_owned(), value));
     }
+    let is_off = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(HOLD_OFF.1.as_bytes());
+    if headers.get(HOLD).is_some_and(is_off) {
+        metadata.push((HOLD_OFF.0.to_owned(), HOLD_OFF.1.to_owned()));
+    }
     check_length(&metadata)?;
     if user_bytes > USER_METADATA_BYTES_MAX {
         let text = format!(
@@ -64,12 +69,12 @@ pub(super) fn metadata(headers: &HeaderMap) -> Result<Metadata, Failure> {
     Ok(metadata)
 }
 
-/// Those of a copy that keeps its source's: all but the redirect, which is each object's own.
+/// Those of a copy that keeps its source's: all but the redirect and the legal hold, which are each object's own.
 pub(super) fn copied(source: &Metadata, headers: &HeaderMap) -> Result<Metadata, Failure> {
-    let is_redirect = |(name, _): &&(String, String)| name == REDIRECT;
+    let is_own = |(name, _): &&(String, String)| name == REDIRECT || name == HOLD_OFF.0;
     let own = metadata(headers)?;
-    let kept = source.iter().filter(|pair| !is_redirect(pair));
-    let copied = kept.chain(own.iter().filter(is_redirect)).cloned().collect();
+    let kept = source.iter().filter(|pair| !is_own(pair));
+    let copied = kept.chain(own.iter().filter(is_own)).cloned().collect();
     check_length(&copied).map(|()| copied)
 }
 
@@ -361,6 +366,7 @@ mod tests {
 
     fn object(size: u64) -> ObjectInfo {
         ObjectInfo {
+            legal_hold: None,
             protection: Default::default(),
             envelope: None,
             tier: None,

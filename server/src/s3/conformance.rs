@@ -6,6 +6,7 @@ mod copies;
 mod details;
 mod errors;
 mod headers;
+mod leniency;
 mod limits;
 mod links;
 mod listings;

@@ -15,9 +15,10 @@ use super::answer::{self, Answer};
 use super::auth::Authorized;
 use super::error::{Code, Failure};
 use super::request::Request;
-use super::xml::{self, Writer, malformed};
+use super::xml::{self, Element, Writer, malformed};
 use crate::object::{
-    AskedEncryption as Asked, CustomerKey, DefaultEncryption, Encryption, Envelope, Store,
+    self, AskedEncryption as Asked, Bucket, CustomerKey, DefaultEncryption, Encryption, Envelope,
+    Store,
 };
 
 /// With this all other headers of a write or a read begin.
@@ -44,6 +45,8 @@ pub(super) const KEY_ARN: &str = "arn:aws:kms:";
 /// In base64; it rests in the object's envelope.
 const CONTEXT_BYTES_MAX: usize = 512;
 const ROOT: &str = "ServerSideEncryptionConfiguration";
+const DEFAULT: &str = "ApplyServerSideEncryptionByDefault";
+const BLOCKED: &str = "BlockedEncryptionTypes";
 
 /// Whether a header of that name is one of those that are understood here.
 pub(super) fn is_known(name: &str) -> bool {
@@ -130,22 +133,48 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer<M, R>, Failure> {
-        let encryption = self.store().bucket(request.bucket()).await?.encryption;
+        let bucket = self.store().bucket(request.bucket()).await?;
         let none = || Failure::of(Code::ServerSideEncryptionConfigurationNotFound);
-        Ok(answer::xml(document(&encryption.ok_or_else(none)?)))
+        Ok(answer::xml(self.encryption_document(&bucket).await?.ok_or_else(none)?))
     }
 
+    pub(super) async fn encryption_document(
+        &self,
+        bucket: &Bucket,
+    ) -> object::Result<Option<String>> {
+        let blocks = self.store().blocks_customer_keys(&bucket.name).await?;
+        let default = bucket.encryption.as_ref();
+        Ok((default.is_some() || blocks.is_some()).then(|| write(default, blocks)))
+    }
+
+    /// Replaces the default encryption and the blocked types.
     pub(super) async fn set_encryption(
         &self,
         bucket: &str,
         document: &[u8],
     ) -> Result<(), Failure> {
-        let encryption = parse(document)?;
-        let named = encryption.master_key.clone().filter(|named| !named.is_empty());
-        Ok(self
-            .store()
-            .set_encryption(bucket, Some(encryption), named.as_deref().map(name_in))
-            .await?)
+        let (default, blocks) = parse(document)?;
+        self.set_default(bucket, default).await?;
+        Ok(self.store().block_customer_keys(bucket, blocks).await?)
+    }
+
+    /// Sites share the default encryption, and not the blocked types.
+    pub(super) async fn set_shared_encryption(
+        &self,
+        bucket: &str,
+        document: &[u8],
+    ) -> Result<(), Failure> {
+        self.set_default(bucket, parse(document)?.0).await
+    }
+
+    async fn set_default(
+        &self,
+        bucket: &str,
+        default: Option<DefaultEncryption>,
+    ) -> Result<(), Failure> {
+        let named = default.as_ref().and_then(|default| default.master_key.clone());
+        let named = named.as_deref().filter(|named| !named.is_empty()).map(name_in);
+        Ok(self.store().set_encryption(bucket, default, named).await?)
     }
 
     pub(super) async fn delete_encryption(
@@ -154,6 +183,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         _authorized: Authorized,
     ) -> Result<Answer<M, R>, Failure> {
         self.store().set_encryption(request.bucket(), None, None).await?;
+        self.store().block_customer_keys(request.bucket(), None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 }
@@ -243,14 +273,31 @@ pub(super) fn tell<M: Mailbox, R: Runtime>(
     }
 }
 
-fn parse(document: &[u8]) -> Result<DefaultEncryption, Failure> {
+/// The default encryption, and whether SSE-C is blocked.
+fn parse(document: &[u8]) -> Result<(Option<DefaultEncryption>, Option<bool>), Failure> {
     let root = xml::parse(document, ROOT)?;
     root.allow_only(&["Rule"], &[])?;
-    let rule = root.child("Rule").ok_or_else(|| malformed("it lacks a Rule"))?;
-    rule.allow_only(&["ApplyServerSideEncryptionByDefault", "BucketKeyEnabled"], &[])?;
-    let default = rule.child("ApplyServerSideEncryptionByDefault");
-    let default =
-        default.ok_or_else(|| malformed("the Rule lacks ApplyServerSideEncryptionByDefault"))?;
+    let rule = root.one("Rule")?;
+    rule.allow_only(&[DEFAULT, "BucketKeyEnabled", BLOCKED], &[])?;
+    let has_bucket_key = rule.flag("BucketKeyEnabled")?.unwrap_or(false);
+    let default = rule.child(DEFAULT).map(|default| parse_default(default, has_bucket_key));
+    let blocks = rule.child(BLOCKED).map(parse_blocked).transpose()?.flatten();
+    if default.is_none() && blocks.is_none() {
+        return Err(malformed(&format!("the Rule has neither {DEFAULT} nor {BLOCKED}")));
+    }
+    Ok((default.transpose()?, blocks))
+}
+
+fn parse_blocked(blocked: &Element) -> Result<Option<bool>, Failure> {
+    blocked.allow_only(&[], &["EncryptionType"])?;
+    blocked.children.iter().try_fold(None, |blocks, one| match one.text.trim() {
+        "SSE-C" => Ok(Some(true)),
+        "NONE" => Ok(blocks.or(Some(false))),
+        _ => Err(malformed("an EncryptionType must be SSE-C or NONE")),
+    })
+}
+
+fn parse_default(default: &Element, has_bucket_key: bool) -> Result<DefaultEncryption, Failure> {
     default.allow_only(&["SSEAlgorithm", "KMSMasterKeyID"], &[])?;
     let named = default.leaf("KMSMasterKeyID")?.unwrap_or_default().trim();
     let master_key = match default.leaf("SSEAlgorithm")?.map(str::trim) {
@@ -259,25 +306,31 @@ fn parse(document: &[u8]) -> Result<DefaultEncryption, Failure> {
         Some(KMS) => Some(named.to_owned()),
         _ => return Err(malformed("the SSEAlgorithm has to be AES256 or aws:kms")),
     };
-    let has_bucket_key = match rule.leaf("BucketKeyEnabled")?.map(str::trim) {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(_) => return Err(malformed("BucketKeyEnabled has to be true or false")),
-    };
     Ok(DefaultEncryption { master_key, has_bucket_key })
 }
 
-pub(super) fn document(encryption: &DefaultEncryption) -> String {
+/// The document of the default encryption alone.
+pub(super) fn document(default: &DefaultEncryption) -> String {
+    write(Some(default), None)
+}
+
+fn write(default: Option<&DefaultEncryption>, blocks: Option<bool>) -> String {
     let mut xml = Writer::s3(ROOT);
     xml.element("Rule", |xml| {
-        xml.element("ApplyServerSideEncryptionByDefault", |xml| {
-            xml.text("SSEAlgorithm", if encryption.master_key.is_some() { KMS } else { AES });
-            if let Some(named) = encryption.master_key.as_ref().filter(|named| !named.is_empty()) {
-                xml.text("KMSMasterKeyID", named);
+        if let Some(DefaultEncryption { master_key, has_bucket_key }) = default {
+            xml.element(DEFAULT, |xml| {
+                xml.text("SSEAlgorithm", if master_key.is_some() { KMS } else { AES });
+                if let Some(named) = master_key.as_ref().filter(|named| !named.is_empty()) {
+                    xml.text("KMSMasterKeyID", named);
+                }
+            });
+            if *has_bucket_key {
+                xml.flag("BucketKeyEnabled", true);
             }
-        });
-        if encryption.has_bucket_key {
-            xml.flag("BucketKeyEnabled", true);
+        }
+        if let Some(blocks) = blocks {
+            let name = if blocks { "SSE-C" } else { "NONE" };
+            xml.element(BLOCKED, |xml| xml.text("EncryptionType", name));
         }
     });
     xml.finish()

@@ -158,6 +158,7 @@ codes! {
     InvalidLocationConstraint = 400 "InvalidLocationConstraint",
     InvalidParameterValue = 400 "InvalidParameterValue",
     InvalidPart = 400 "InvalidPart",
+    InvalidPartNumber = 416 "InvalidPartNumber",
     InvalidPartOrder = 400 "InvalidPartOrder",
     InvalidPolicyDocument = 400 "InvalidPolicyDocument",
     InvalidRedirectLocation = 400 "InvalidRedirectLocation",
@@ -323,6 +324,7 @@ impl From<object::Error> for Failure {
                 with_text(Code::InvalidBucketState)
             }
             E::RulesUnreadable | E::ReplicationUnreadable => with_text(Code::InternalError),
+            E::TagsTooLarge { .. } => with_text(Code::InvalidTag),
             E::InvalidAnnex(_) => with_text(Code::InvalidRequest),
             E::Full { .. } => with_text(Code::StorageFull),
             E::Unknown { is_full, .. } => Failure::new(
@@ -354,6 +356,7 @@ impl From<object::EncryptionFault> for Failure {
             ),
             F::WrongKey => (Code::AccessDenied, "Access Denied."),
             F::OtherMasterKey { .. } => return Self::new(Code::KmsKeyNotFound, reason),
+            F::Blocked => return Self::new(Code::AccessDenied, reason),
             F::WrappedOtherwise => return Self::new(Code::ServiceUnavailable, reason),
             F::Altered => return Self::new(Code::InternalError, reason),
         };

@@ -17,7 +17,7 @@ use super::request::Request;
 use super::versioning::{set_version, version_asked};
 use super::{Server, date};
 use crate::events::{Kind, Version};
-use crate::object::{Exempt, Lock, VersionName, Versioning};
+use crate::object::{Exempt, Lock, ObjectInfo, VersionName, Versioning};
 use crate::policy::Action;
 
 const BYPASS: &str = "x-amz-bypass-governance-retention";
@@ -69,13 +69,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.require_lock(bucket).await?;
         let info = self.store().head(bucket, key, version_asked(request)?).await?;
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
-        let (kind, document) = match (request.operation, info.protection.retention) {
-            (Operation::GetLegalHold, _) => {
-                (Kind::GetLegalHold, words::hold_document(info.protection.is_held))
+        let (kind, document) = match request.operation {
+            Operation::GetLegalHold => {
+                (Kind::GetLegalHold, info.legal_hold.map(words::hold_document))
             }
-            (_, Some(retention)) => (Kind::GetRetention, words::retention_document(retention)),
-            (_, None) => return Err(Failure::of(Code::NoSuchObjectLockConfiguration)),
+            _ => (Kind::GetRetention, info.protection.retention.map(words::retention_document)),
         };
+        let document = document.ok_or_else(|| Failure::of(Code::NoSuchObjectLockConfiguration))?;
         self.announce(request, kind, || Version::read(&info));
         Ok(answer::xml(document))
     }
@@ -118,11 +118,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 self.store().head(bucket, key, None).await?.version.unwrap_or(VersionName::Null)
             }
         };
-        let change = |from: Protection| match asked.is_held {
-            Some(is_held) => Protection { is_held, ..from },
-            None => Protection { retention: asked.retention, ..from },
-        };
-        self.store().protect(bucket, key, name, may_govern, change).await?;
+        let retain = |from| Protection { retention: asked.retention, ..from };
+        match asked.is_held {
+            Some(is_held) => self.store().set_legal_hold(bucket, key, name, is_held).await?,
+            None => self.store().protect(bucket, key, name, may_govern, retain).await?,
+        }
         let kind = if asked.is_held.is_some() { Kind::PutLegalHold } else { Kind::PutRetention };
         self.announce_unread(request, kind, Some(name)).await;
         let mut answer = answer::empty(StatusCode::OK);
@@ -169,21 +169,23 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         answer: &mut Answer<M, R>,
         request: &Request,
         authorized: &Authorized,
-        protection: Protection,
+        info: &ObjectInfo,
     ) {
         let may = async |action| {
             let version = request.parameter("versionId");
             let need = Need::of_version([action; 2], request.bucket(), request.key(), version);
             Box::pin(self.check(&authorized.asker(), &need)).await.is_ok()
         };
-        if let Some(retention) = protection.retention
+        if let Some(retention) = info.protection.retention
             && may(Action::GetObjectRetention).await
         {
             answer::set(answer, words::MODE, words::mode_name(retention.mode));
             answer::set(answer, words::UNTIL, &date::precise(retention.until_ms));
         }
-        if protection.is_held && may(Action::GetObjectLegalHold).await {
-            answer::set(answer, words::HOLD, words::hold_name(true));
+        if let Some(is_held) = info.legal_hold
+            && may(Action::GetObjectLegalHold).await
+        {
+            answer::set(answer, words::HOLD, words::hold_name(is_held));
         }
     }
 

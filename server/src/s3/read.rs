@@ -1,5 +1,7 @@
 //! GetObject, HeadObject and GetObjectAttributes: what of an object is sent, and what is told of it.
 
+mod veeam;
+
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -79,12 +81,15 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
         let mut exchanges = 0;
         loop {
-            let (info, parts, sent, body) = self.find(request, &asked).await?;
+            let (info, parts, sent, body) = match self.find(request, &asked).await {
+                Ok(found) => found,
+                Err(failure) => return self.generate_or_fail(&asked, &authorized, failure).await,
+            };
             // Whoever may not see the object learns nothing of what was asked of it.
             authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
             let sent = sent?;
             let mut answer = asked.head_of_answer(&info, &parts, sent)?;
-            self.tell_protection(&mut answer, request, &authorized, info.protection).await;
+            self.tell_protection(&mut answer, request, &authorized, &info).await;
             self.tell_expiry(&mut answer, request, &info).await;
             let Some(body) = body else {
                 assert_eq!(sent.length(&info), 0, "bytes were selected, and none are sent");
@@ -120,7 +125,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         version: Option<VersionName>,
         info: &ObjectInfo,
     ) -> bool {
-        !self.store().head(bucket, key, version).await.is_ok_and(|now| now == *info)
+        !self
+            .store()
+            .head(bucket, key, version)
+            .await
+            .is_ok_and(|now| now.operation == info.operation)
     }
 
     /// The object that a GET asks for, with its parts where one of them is asked for, and what is sent of it, or
@@ -156,15 +165,20 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let asked = Asked::of(request)?;
         let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
         self.receive_question(request).await?;
-        let (info, parts) = match asked.part {
-            Some(_) => self.store().head_with_parts(bucket, key, version).await?,
-            None => (self.store().head(bucket, key, version).await?, Vec::new()),
+        let store = self.store_to_read(&request.headers)?;
+        let found = match asked.part {
+            Some(_) => store.head_with_parts(bucket, key, version).await,
+            None => store.head(bucket, key, version).await.map(|info| (info, Vec::new())),
+        };
+        let (info, parts) = match found {
+            Ok(found) => found,
+            Err(error) => return self.generate_or_fail(&asked, &authorized, error.into()).await,
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
-        self.store_to_read(&request.headers)?.check_key(info.envelope.as_ref())?;
+        store.check_key(info.envelope.as_ref())?;
         let sent = asked.select(&info, &parts)?;
         let mut answer = asked.head_of_answer(&info, &parts, sent)?;
-        self.tell_protection(&mut answer, request, &authorized, info.protection).await;
+        self.tell_protection(&mut answer, request, &authorized, &info).await;
         self.tell_expiry(&mut answer, request, &info).await;
         if sent != Sent::NotModified {
             self.announce(request, Kind::Head, || Version::read(&info));
@@ -183,13 +197,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             // That there is no such bucket says more.
             self.store().bucket(bucket).await?;
         }
-        let wanted = wanted?;
+        let (wanted, store) = (wanted?, self.store_to_read(&request.headers)?);
         let (info, parts) = match wanted.has("ObjectParts") {
-            true => self.store().head_with_parts(bucket, key, version).await?,
-            false => (self.store().head(bucket, key, version).await?, Vec::new()),
+            true => store.head_with_parts(bucket, key, version).await?,
+            false => (store.head(bucket, key, version).await?, Vec::new()),
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
-        self.store_to_read(&request.headers)?.check_key(info.envelope.as_ref())?;
+        store.check_key(info.envelope.as_ref())?;
         self.announce(request, Kind::Attributes, || Version::read(&info));
         let mut answer = answer::xml(wanted.document(&info, &parts));
         answer::set(&mut answer, LAST_MODIFIED, &date::http(info.modified_ms));
@@ -359,8 +373,9 @@ impl<'a> Asked<'a> {
                 return Err(unsatisfiable(self.request.header("range"), info.size));
             }
             Sent::NoSuchPart => {
-                let text = "The object has no such part.";
-                return Err(Failure::new(Code::InvalidPart, text));
+                return Err(Failure::of(Code::InvalidPartNumber)
+                    .with("PartNumberRequested", self.part.unwrap_or_default().to_string())
+                    .with("ActualPartCount", info.etag.parts.max(1).to_string()));
             }
         };
         let mut answer = answer::empty(status);

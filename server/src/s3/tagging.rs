@@ -16,7 +16,7 @@ use super::request::Request;
 use super::target::decode;
 use super::versioning::{set_version, version_asked};
 use super::watch::Watch;
-use super::xml::{self, Element, Writer, malformed};
+use super::xml::{self, Element, Writer};
 use crate::events::Kind;
 use crate::object::Tags;
 
@@ -25,8 +25,6 @@ const BUCKET_TAGS_MAX: usize = 50;
 /// In characters.
 const KEY_CHARACTERS_MAX: usize = 128;
 const VALUE_CHARACTERS_MAX: usize = 256;
-/// All keys and values of one object's tags, in bytes of UTF-8: they rest in its record.
-const OBJECT_TAGS_BYTES_MAX: usize = 5 << 10;
 /// The setting of a bucket that holds the document of its tags.
 pub(super) const BUCKET_TAGS: &str = "tagging";
 
@@ -169,10 +167,7 @@ pub(super) fn are_replaced(headers: &HeaderMap) -> Result<bool, Failure> {
 
 /// The tags of a document, by key, not yet checked for their limits.
 pub(super) fn parse(document: &[u8]) -> Result<Tags, Failure> {
-    let root = xml::parse(document, "Tagging")?;
-    root.allow(&["TagSet"])?;
-    let [set] = &root.children[..] else { return Err(malformed("it must hold one TagSet")) };
-    parse_set(set)
+    parse_set(xml::parse(document, "Tagging")?.one("TagSet")?)
 }
 
 /// The tags that a bucket is created with.
@@ -181,21 +176,22 @@ pub(super) fn of_new_bucket(set: &Element) -> Result<Tags, Failure> {
     check_of_bucket(&tags).map(|()| tags)
 }
 
+/// Unknown elements are ignored, unless they may be a misspelt `Tag` or `Value`: policies and rules go by tags.
 fn parse_set(set: &Element) -> Result<Tags, Failure> {
-    set.allow(&["Tag"])?;
-    let mut tags = set.children.iter().map(parse_tag).collect::<Result<Tags, _>>()?;
+    if set.child("Tag").is_none() {
+        set.allow(&[])?;
+    }
+    let mut tags = set.all("Tag").map(parse_tag).collect::<Result<Tags, _>>()?;
     sort(&mut tags);
     Ok(tags)
 }
 
 fn parse_tag(tag: &Element) -> Result<(String, String), Failure> {
-    tag.allow(&["Key", "Value"])?;
-    match (tag.child_text("Key"), tag.child_text("Value")) {
-        (Some(key), Some(value)) if tag.children.len() == 2 => {
-            Ok((key.to_owned(), value.to_owned()))
-        }
-        _ => Err(malformed("a tag must hold one key and one value")),
-    }
+    let value = match tag.child("Value") {
+        Some(_) => tag.one("Value")?.text.clone(),
+        None => tag.allow(&["Key"]).map(|()| String::new())?,
+    };
+    Ok((tag.one("Key")?.text.clone(), value))
 }
 
 pub(super) fn document(tags: &Tags) -> String {
@@ -231,12 +227,7 @@ pub(super) fn check_of_object(tags: &Tags) -> Result<(), Failure> {
     if tags.len() > OBJECT_TAGS_MAX {
         return Err(invalid(format!("Object tags cannot be greater than {OBJECT_TAGS_MAX}")));
     }
-    check(tags)?;
-    let bytes: usize = tags.iter().map(|(key, value)| key.len() + value.len()).sum();
-    if bytes <= OBJECT_TAGS_BYTES_MAX {
-        return Ok(());
-    }
-    Err(invalid(format!("The tags have {bytes} bytes; {OBJECT_TAGS_BYTES_MAX} are allowed.")))
+    check(tags)
 }
 
 fn check(tags: &Tags) -> Result<(), Failure> {
@@ -325,7 +316,7 @@ mod tests {
         for wrong in [
             "<Tagging/>",
             "<Tagging><TagSet/><TagSet/></Tagging>",
-            "<Tagging><TagSet><Tag><Key>a</Key></Tag></TagSet></Tagging>",
+            "<Tagging><TagSet><Tag><Value>a</Value></Tag></TagSet></Tagging>",
             "<Tagging><TagSet><Tag><Key>a</Key><Key>b</Key><Value/></Tag></TagSet></Tagging>",
             "<Tagging><TagSet><Other/></TagSet></Tagging>",
             "<Tags><TagSet/></Tags>",
@@ -355,7 +346,7 @@ mod tests {
         let wide: Tags = (0..10)
             .map(|number| (format!("{number}{}", "é".repeat(127)), "é".repeat(256)))
             .collect();
-        assert!(check_of_object(&wide).is_err(), "too many bytes for a record");
+        assert!(check_of_object(&wide).is_ok());
         assert!(check_of_object(&pairs(&[("a", "1"), ("a", "2")])).is_err());
     }
 }

@@ -61,20 +61,24 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if !adds || key.bucket() == Incarnation::default() || self.generation(set) <= 1 {
             return Ok(());
         }
-        let name = {
+        let is_confirmed = {
             let confirmed = self.confirmed().borrow();
-            match confirmed.buckets.get(&key.bucket()) {
-                Some((begun, _)) if *begun >= confirmed.sets[usize::from(set.0)] => return Ok(()),
-                known => known.map(|(_, name)| name.clone()),
-            }
+            let known = confirmed.buckets.get(&key.bucket());
+            known.is_some_and(|(begun, _)| *begun >= confirmed.sets[usize::from(set.0)])
         };
-        let name = match name {
-            Some(name) => name,
+        if is_confirmed { Ok(()) } else { Box::pin(self.bucket_of(key)).await.map(drop) }
+    }
+
+    /// Reads the bucket that `key` belongs to.
+    pub(in crate::object) async fn bucket_of(&self, key: &Key) -> Result<Bucket> {
+        let known = self.confirmed().borrow().buckets.get(&key.bucket()).cloned();
+        let name = match known {
+            Some((_, name)) => name,
             None => {
                 Box::pin(self.name_of_bucket(key.bucket())).await?.ok_or(Error::NoSuchBucket)?
             }
         };
-        let is_same = Box::pin(self.bucket(&name)).await?.incarnation == key.bucket();
-        if is_same { Ok(()) } else { Err(Error::NoSuchBucket) }
+        let bucket = self.bucket(&name).await?;
+        if bucket.incarnation == key.bucket() { Ok(bucket) } else { Err(Error::NoSuchBucket) }
     }
 }

@@ -1,14 +1,17 @@
 //! How the objects of a bucket are encrypted whose writers ask for nothing. It stands in the bucket's record, which every
-//! write reads anyway.
+//! write reads anyway. Whether the bucket blocks SSE-C is a setting, which only SSE-C writes read.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::Value;
-use crate::object::encryption::Asked;
+use crate::object::encryption::{Asked, Fault};
 use crate::object::error::Result;
 use crate::object::store::Store;
+
+/// Holds `SSE-C` or `NONE`. Nodes of earlier releases could not read a bucket record with another bit.
+const BLOCKED: &str = "blocked-encryption";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DefaultEncryption {
@@ -53,6 +56,23 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub async fn encrypts(&self, bucket: &str) -> Result<bool> {
         let default = self.bucket(bucket).await?.encryption;
         Ok(self.wanted(default.as_ref().map(DefaultEncryption::asked)).is_some())
+    }
+
+    /// Whether the bucket refuses new SSE-C objects; `None` if that was not configured.
+    pub async fn blocks_customer_keys(&self, bucket: &str) -> Result<Option<bool>> {
+        Ok(self.bucket_setting(bucket, BLOCKED).await?.map(|stored| stored != "NONE"))
+    }
+
+    pub async fn block_customer_keys(&self, bucket: &str, blocks: Option<bool>) -> Result<()> {
+        let stored = blocks.map(|blocks| Bytes::from(if blocks { "SSE-C" } else { "NONE" }));
+        self.set_bucket_setting(bucket, BLOCKED, stored).await
+    }
+
+    /// Fails if the request brings a customer's key for a write to a bucket that blocks SSE-C.
+    pub(in crate::object) async fn check_not_blocked(&self, bucket: &str) -> Result<()> {
+        let is_blocked = matches!(self.asked(), Some(Asked::Customer(_)))
+            && Box::pin(self.blocks_customer_keys(bucket)).await? == Some(true);
+        if is_blocked { Err(Fault::Blocked.into()) } else { Ok(()) }
     }
 
     /// Every write that begins when this has returned goes by it; objects that are there stay as they are. `named` is the

@@ -55,7 +55,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     /// How much one bucket has, on all sets.
-    pub(super) async fn bucket_usage(&self, bucket: Incarnation) -> Result<Usage> {
+    pub async fn bucket_usage(&self, bucket: Incarnation) -> Result<Usage> {
         let before = bucket.0.checked_sub(1).map(Incarnation);
         let asked = self.sets().map(|set| self.told_of_usage(set, before, 1));
         let mut sum = Usage::default();

@@ -12,6 +12,8 @@ use crate::wrapping::{KEY_BYTES, cipher, random};
 
 const SALT_BYTES: usize = 32;
 const CLOSED_BYTES: usize = KEY_BYTES + TAG_BYTES;
+/// Derives the key of the checksums. It is shorter than an MD5, so no ETag is a part of that key.
+const CHECKSUMS: &[u8] = b"checksums";
 
 /// Whose key an object is encrypted under, as S3 tells that apart.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,6 +71,23 @@ impl ObjectKey {
         }
         let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.key), &md5);
         *signed.as_ref().first_chunk().expect("SHA-256 has 32 bytes")
+    }
+
+    /// Encrypts the checksums of the whole object, of which a key only ever has one set.
+    pub(in crate::object) fn encrypt_checksums(&self, encoded: &[u8]) -> Vec<u8> {
+        let mut bytes = encoded.to_vec();
+        closing(&self.key, CHECKSUMS)
+            .seal_in_place_append_tag(only_nonce(), Aad::empty(), &mut bytes)
+            .expect("they are short");
+        bytes
+    }
+
+    /// `None` if they were altered.
+    pub(in crate::object) fn decrypt_checksums(&self, encrypted: &[u8]) -> Option<Bytes> {
+        let (key, mut bytes) = (closing(&self.key, CHECKSUMS), encrypted.to_vec());
+        Some(Bytes::copy_from_slice(
+            key.open_in_place(only_nonce(), Aad::empty(), &mut bytes).ok()?,
+        ))
     }
 }
 

@@ -273,9 +273,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         versioning: Versioning,
         mut unnamed: Unnamed,
     ) -> Result<Option<Head>> {
-        let is_null = versioning != Versioning::Enabled;
         // The versions that were met may be gone by now, and the bucket keeps versions all the same.
-        let versioning = if is_null { Versioning::Suspended } else { versioning };
+        let versioning =
+            if versioning == Versioning::Unset { Versioning::Suspended } else { versioning };
         let Value { record, copy } = own;
         let mut read = KeyRead::of_found(found);
         let (mut races, mut maps, mut has_waited) = (0, 0, false);
@@ -288,6 +288,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 return Err(Error::Moved);
             }
             self.check_condition(set, key, &read, &condition).await?;
+            let versioning = self.versioning_after(key, &read, versioning).await?;
+            let is_null = versioning != Versioning::Enabled;
             let fields = self.following((set, key), &read, versioning, &record).await?;
             self.make_way(set, key, &read, is_null).await?;
             let kind = match record.kind() {

@@ -20,7 +20,7 @@ use crate::object::home::Home;
 use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
 use crate::object::list::Range;
-use crate::object::metadata::{decode_metadata, encode_metadata};
+use crate::object::metadata::{with_hold, with_tags};
 use crate::object::store::Store;
 use crate::object::version::annex::name_of;
 use crate::object::version::archive::Version;
@@ -167,9 +167,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
         let change = |fields: &mut Fields| {
             if let Some(tags) = &amendment.tags {
-                let tab = Tab::of(fields.metadata.clone());
-                let (metadata, _) = decode_metadata(fields.metadata.clone()).unwrap_or_default();
-                fields.metadata = tab.among(encode_metadata(&metadata, tags));
+                fields.metadata = with_tags(fields.metadata.clone(), tags)?;
+            }
+            if let Some(is_held) = amendment.is_held {
+                fields.metadata = with_hold(fields.metadata.clone(), is_held);
             }
             fields.annex.protection =
                 amendment.protection(fields.annex.protection, self.runtime().wall().0);

@@ -17,7 +17,7 @@ use crate::object::api::{Checksum, Claims, PartName, StorageClass};
 use crate::object::encryption::enveloped;
 use crate::object::error::{Error, Result};
 use crate::object::list::Range;
-use crate::object::metadata::{decode_checksums, encode_checksums, encode_checksums_and_parts};
+use crate::object::metadata::{decode_checksums, encode_checksums_and_parts};
 use crate::object::payload::manifest;
 use crate::object::payload::stage;
 use crate::object::repair::lost::refuse_lost;
@@ -29,8 +29,8 @@ use crate::object::store::Store;
 pub(super) enum Outcome<'a> {
     /// An object in parts, if these claims hold of it.
     InParts(&'a Claims),
-    /// The object that a single PUT of all their bytes would have made.
-    Whole { md5: [u8; 16], checksums: &'a [Checksum] },
+    /// The object that a single PUT of all their bytes would have made, with checksums as its record holds them.
+    Whole { md5: [u8; 16], checksums: &'a Bytes },
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
@@ -97,7 +97,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let size = parts.iter().map(|part| part.record.size()).sum();
         let Shown { etag, checksums, table } = match outcome {
             Outcome::InParts(claims) => Shown::in_parts(upload, parts, size, claims)?,
-            Outcome::Whole { md5, checksums } => Shown::whole(upload, parts, md5, checksums),
+            Outcome::Whole { md5, checksums } => {
+                Shown::whole(upload, parts, md5, checksums.clone())
+            }
         };
         let mut payloads = Vec::new();
         for part in parts {
@@ -114,8 +116,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             }
         };
         let checksums = match table.filter(|_| form != PayloadForm::Manifest) {
-            None => encode_checksums(&checksums),
-            Some(table) => encode_checksums_and_parts(&checksums, &table),
+            None => checksums,
+            Some(table) => encode_checksums_and_parts(checksums, &table),
         };
         let modified_ms = self.runtime().wall().0;
         let protection = names.lock.protection(upload.protection, modified_ms);

@@ -155,7 +155,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 let ends_what_is_kept = is_null
                     && names.versioning == Versioning::Enabled
                     && head.head().is_some_and(|(_, head)| must_be_kept(head, false));
-                if ends_what_is_kept {
+                let is_locked = is_null
+                    && self.versioning_after(&names.object, &head, Versioning::Suspended).await?
+                        == Versioning::Enabled;
+                if ends_what_is_kept || is_locked {
                     let condition = condition.as_ref().unwrap_or(&Condition::None);
                     (upload, record) = self.complete_anew(names, upload, &head, condition).await?;
                     base = binding(&names.object, &head);
@@ -229,8 +232,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             unreachable!("only what is being completed is completed anew");
         };
         let set = names.place.set;
+        let versioning = self.versioning_after(&names.object, head, names.versioning).await?;
         let allowed = match self.check_condition(set, &names.object, head, condition).await {
-            Ok(()) => self.following((set, &names.object), head, names.versioning, record).await,
+            Ok(()) => self.following((set, &names.object), head, versioning, record).await,
             Err(error) => Err(error),
         };
         if let Err(failed @ (Error::PreconditionFailed | Error::NoSuchKey)) = allowed {

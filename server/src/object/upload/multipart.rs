@@ -20,7 +20,7 @@ use crate::object::encryption::enveloped;
 use crate::object::error::{Error, Result};
 use crate::object::key::register::Write;
 use crate::object::list::Range;
-use crate::object::metadata::{decode_metadata, encode_checksums, encode_metadata};
+use crate::object::metadata::{check_length, decode_metadata, encode_checksums, encode_metadata};
 use crate::object::replication::upload_attributes;
 use crate::object::store::Store;
 
@@ -55,11 +55,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let id = new_id(self.runtime().wall().0, self.runtime().random_u128());
         let (store, names) = self.upload_place(bucket, key, id).await?;
         let attributes = upload_attributes(encode_metadata(&new.metadata, &new.tags), new.original);
+        check_length(&attributes)?;
         let NewUpload { class, checksum, protection, .. } = new;
         let absent = store.read_key(names.place.set, &names.upload).await?;
         if checksum.is_some_and(|checksum| checksum.algorithm > Algorithm::Sha256) {
             store.require_upgraded(names.place.set, "an upload with that checksum").await?;
         }
+        self.check_not_blocked(bucket).await?;
         let wanted = self.wanted(names.encryption.as_ref().map(DefaultEncryption::asked));
         let envelope = self.new_key(names.place.set, wanted).await?.map(|key| key.envelope);
         let annex = enveloped(
@@ -95,6 +97,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let (store, names) = self.upload_named(bucket, key, id).await?;
         let (_, upload) = store.open_upload(&names).await?;
         self.check_key(upload.envelope.as_ref())?;
+        self.check_not_blocked(bucket).await?;
         let object_key = match &upload.envelope {
             Some(envelope) => Some(self.key_in(envelope).await?),
             None => None,

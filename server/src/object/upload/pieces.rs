@@ -19,6 +19,7 @@ use futures_util::future::join;
 use super::assembly::Outcome;
 use crate::object::api::{Checksum, NewUpload, PartName, Put, Source, Sums, Written};
 use crate::object::error::{Result, SourceError};
+use crate::object::metadata::stored_checksums;
 use crate::object::payload::stage::Whole;
 use crate::object::store::Store;
 
@@ -81,7 +82,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 
         let Put { bucket, key, class, metadata, tags, condition, .. } = put;
         let new = NewUpload { class, metadata, tags, checksum: None, protection, original: None };
-        let id = self.create_upload(&bucket, &key, new).await?;
+        let (id, envelope) = self.begin_upload(&bucket, &key, new).await?;
         let unfinished = Unfinished::new(|| self.abort_in_background(&bucket, &key, &id));
         let mut hash = self.hashing().begin();
         let mut parts = Vec::new();
@@ -100,10 +101,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         let sums = hash.finish().await;
         let checksums = pieces.body.finish(&sums)?;
-        let outcome = Outcome::Whole { md5: sums.md5, checksums: &checksums };
+        let object_key = match envelope.filter(|envelope| envelope.is_of_customer()) {
+            Some(envelope) => Some(self.key_in(&envelope).await?),
+            None => None,
+        };
+        let stored = stored_checksums(&checksums, object_key.as_ref());
+        let outcome = Outcome::Whole { md5: sums.md5, checksums: &stored };
         let written = self.end_in(&bucket, &key, &id, &parts, condition, outcome).await?;
         unfinished.done();
-        Ok(written)
+        Ok(Written { checksums, ..written })
     }
 
     fn abort_in_background(&self, bucket: &str, key: &Bytes, id: &str) {

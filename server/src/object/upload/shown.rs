@@ -9,7 +9,7 @@ use super::parts::{self, PartEntry};
 use super::{Upload, checksums};
 use crate::object::api::{Algorithm, Checksum, Claims, UploadChecksum};
 use crate::object::error::{Error, Result, SourceError};
-use crate::object::metadata::decode_checksums;
+use crate::object::metadata::{decode_checksums, encode_checksums};
 
 /// A part as its record tells it.
 pub(super) struct Part {
@@ -26,7 +26,8 @@ impl Part {
 /// What the record of a completed object says beside its payloads.
 pub(super) struct Shown {
     pub(super) etag: Etag,
-    pub(super) checksums: Vec<Checksum>,
+    /// As the record holds them.
+    pub(super) checksums: Bytes,
     /// Of its parts, where it has some.
     pub(super) table: Option<Bytes>,
 }
@@ -46,21 +47,16 @@ impl Shown {
         check_claims(claims, upload, size, of_parts)?;
         Ok(Self {
             etag: Etag { md5: md5_of(parts), parts: count },
-            checksums: of_parts(kind).into_iter().collect(),
+            checksums: encode_checksums(of_parts(kind).as_slice()),
             table: Some(parts::encode(&table_of(parts, kind.algorithm))),
         })
     }
 
-    /// As a single PUT of all their bytes would: under a customer's key, nothing that tells of them.
-    pub(super) fn whole(
-        upload: &Upload,
-        parts: &[Part],
-        md5: [u8; 16],
-        checksums: &[Checksum],
-    ) -> Self {
-        let (md5, checksums) = match &upload.envelope {
-            Some(envelope) if envelope.is_of_customer() => (md5_of(parts), Vec::new()),
-            _ => (md5, checksums.to_vec()),
+    /// As a single PUT of all their bytes would: under a customer's key, an ETag that reveals nothing of them.
+    pub(super) fn whole(upload: &Upload, parts: &[Part], md5: [u8; 16], checksums: Bytes) -> Self {
+        let md5 = match &upload.envelope {
+            Some(envelope) if envelope.is_of_customer() => md5_of(parts),
+            _ => md5,
         };
         Self { etag: Etag { md5, parts: 0 }, checksums, table: None }
     }

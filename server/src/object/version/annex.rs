@@ -1,24 +1,27 @@
 //! The annex of a version at work: what it may be given, what keeps it from being removed, and how that changes.
 //! `docs/protocol.md`, "Versions", has the reasons.
 //!
-//! Invariants: only a version with an id is protected or given an id, so no write ever replaces one. A version whose
-//! protection was acknowledged is not removed while that lasts.
+//! Invariants: a write protects only a version with an id, and a null version is protected only in a bucket with object
+//! lock. A version whose protection was acknowledged is neither removed nor replaced while that lasts.
 
 use basalt_engine::record::{
-    Annex, Fields, GivenId, Kind, Pending, Protection, Record, RetentionMode, WRAPPED_KEY_BYTES_MAX,
+    Annex, Fields, GivenId, Kind, Lineage, Pending, Protection, Record, RetentionMode,
+    WRAPPED_KEY_BYTES_MAX,
 };
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
-use super::VersionName;
 use super::anew::ATTEMPTS;
+use super::archive::Version;
+use super::{VersionName, is_null};
 use crate::object::api::Versioning;
 use crate::object::error::{Error, Result};
 use crate::object::home::Home;
 use crate::object::key::head::KeyRead;
 use crate::object::key::register::Write;
+use crate::object::metadata::with_hold;
 use crate::object::replication::owe_change;
 use crate::object::replication::tab::Tab;
 use crate::object::store::Store;
@@ -101,17 +104,51 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         may_govern: bool,
         change: impl Fn(Protection) -> Protection,
     ) -> Result<()> {
-        if name == VersionName::Null {
+        self.change_protection(bucket, key, name, may_govern, |fields| {
+            fields.annex.protection = change(fields.annex.protection);
+        })
+        .await
+    }
+
+    /// Sets the legal hold of a version to on or off.
+    pub async fn set_legal_hold(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        is_held: bool,
+    ) -> Result<()> {
+        self.change_protection(bucket, key, name, false, |fields| {
+            fields.annex.protection.is_held = is_held;
+            fields.metadata = with_hold(fields.metadata.clone(), is_held);
+        })
+        .await
+    }
+
+    async fn change_protection(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        may_govern: bool,
+        change: impl Fn(&mut Fields),
+    ) -> Result<()> {
+        let found = self.bucket(bucket).await?;
+        if name == VersionName::Null && found.lock.is_none() {
             return Err(NEEDS_AN_ID);
         }
-        let found = self.bucket(bucket).await?;
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let rules = self.replication_of(&found, key).await?;
         let protect = async |home: Home<M, R>| {
             home.require_upgraded(home.place.set, "the protection of a version").await?;
+            if name == VersionName::Null {
+                Box::pin(home.fence_null_writers(&object)).await?;
+            }
             let change = |fields: &mut Fields| {
                 let from = fields.annex.protection;
-                fields.annex.protection = change(from);
+                change(fields);
+                // A writer that still takes the bucket for unversioned notices a lineage.
+                fields.lineage.get_or_insert(Lineage { is_null: true, ..Lineage::default() });
                 let mut tab = Tab::of(fields.metadata.clone());
                 tab.is_released |= from.is_held && !fields.annex.protection.is_held;
                 owe_change(fields, tab, rules.as_deref(), key);
@@ -182,7 +219,45 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         Err(Error::Busy)
     }
+
+    /// The versioning for a write after the head that was `read`, by a writer that read the bucket earlier. The bucket
+    /// may have got object lock since, and the null version that this write would replace may be protected.
+    pub(in crate::object) async fn versioning_after(
+        &self,
+        key: &Key,
+        read: &KeyRead,
+        versioning: Versioning,
+    ) -> Result<Versioning> {
+        let may_replace_protected = |head: &Record| match head.kind() {
+            Kind::Removed => true,
+            kind if !kind.is_version() => false,
+            _ => !is_null(head) || head.annex().protection != Protection::default(),
+        };
+        let is_locked = versioning != Versioning::Enabled
+            && read.head().is_some_and(|(_, head)| may_replace_protected(head))
+            && Box::pin(self.bucket_of(key)).await?.lock.is_some();
+        Ok(if is_locked { Versioning::Enabled } else { versioning })
+    }
 }
 
+impl<M: Mailbox, R: Runtime> Home<M, R> {
+    /// Decides a slot of a key in a locked bucket. Every writer that read the bucket before it was locked then loses its
+    /// slot, and learns of the lock by [`Store::versioning_after`]. If the null version is the head, protecting it takes that slot.
+    async fn fence_null_writers(&self, key: &Key) -> Result<()> {
+        let read = self.read_key(self.place.set, key).await?;
+        match Version::of_head(&read).map(|head| head.name()) {
+            Some(VersionName::Null) => Ok(()),
+            None => self.fence_removals(self.place.set, key, VersionName::Null).await,
+            name => match self.describe_any_anew(key, (true, true), name, |_, _| Ok(())).await {
+                // If the head was archived or removed meanwhile, that took the slot.
+                Ok(_) | Err(Error::NoSuchVersion) => Ok(()),
+                Err(error) => Err(error),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod null_tests;
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,6 @@ use crate::object::{self, Bucket, Versioning};
 use crate::s3::answer::Answer;
 use crate::s3::bucket_policy::POLICY;
 use crate::s3::configuration::Configuration;
-use crate::s3::encryption;
 use crate::s3::error::{Code, Failure};
 use crate::s3::events::Occasion;
 use crate::s3::lock::words::lock_document;
@@ -90,13 +89,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if let Some(lock) = bucket.lock {
             documents.push((path(Document::ObjectLock), lock_document(lock).into_bytes()));
         }
-        if let Some((_, rules)) = self.store().rules(&bucket.name).await? {
-            let text = lifecycle::document::write(&rules);
+        if let Some((rules, presentation)) = self.store().presented_rules(&bucket.name).await? {
+            let text = lifecycle::document::write(&rules, &presentation.filters);
             documents.push((path(Document::Lifecycle), text.into_bytes()));
         }
-        if let Some(default) = &bucket.encryption {
-            documents
-                .push((path(Document::Encryption), encryption::document(default).into_bytes()));
+        if let Some(text) = self.encryption_document(bucket).await? {
+            documents.push((path(Document::Encryption), text.into_bytes()));
         }
         if bucket.quota_bytes.is_some() {
             documents.push((path(Document::Quota), quota::document(bucket.quota_bytes)));
@@ -193,7 +191,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 self.configure_bucket(bucket, Configuration::PublicAccess, &text).await
             }
             Document::Notification => self.set_notification(bucket, &text).await,
-            Document::Lifecycle => self.set_lifecycle(bucket, &text).await,
+            Document::Lifecycle => self.set_lifecycle(bucket, &text, None).await,
             Document::Encryption => self.set_encryption(bucket, &text).await,
             Document::Quota => Ok(self.store().set_quota(bucket, quota::parse(&text)?).await?),
             Document::ObjectLock => self.import_lock(bucket, &text).await,

@@ -159,7 +159,7 @@ fn s3s_own_text_stands_beside_what_was_wrong() {
     let answer = world.ask("PUT", "/bucket?tagging", &[], b"<Tagging><Other/></Tagging>");
     refused(&answer, 400, "MalformedXML");
     assert!(answer.element("Message").starts_with("The XML you provided was not well-formed"));
-    assert!(answer.element("Reason").contains("Other"), "{answer:?}");
+    assert!(answer.element("Reason").contains("one TagSet"), "{answer:?}");
 }
 
 /// Both sides can be compared, and nothing is told that the client did not send.

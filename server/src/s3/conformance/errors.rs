@@ -61,7 +61,7 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
         Code::BucketAlreadyOwnedByYou => world.ask("PUT", "/bucket", &[], b""),
         Code::BucketNotEmpty => world.ask("DELETE", "/bucket", &[], b""),
         Code::EntityTooLarge => {
-            let long = " ".repeat(21 << 10);
+            let long = "a".repeat(21 << 10);
             world.ask("PUT", "/bucket?policy", &[], long.as_bytes())
         }
         Code::EntityTooSmall => upload(&[(1, &small), (2, &small)]),
@@ -88,6 +88,7 @@ fn provoke(code: Code, world: &World) -> Option<Response> {
             world.send(&request.sign(), document)
         }
         Code::InvalidPart => upload(&[(3, &small)]),
+        Code::InvalidPartNumber => get("/bucket/key?partNumber=2"),
         Code::InvalidPartOrder => upload(&[(2, &small), (1, &small)]),
         Code::InvalidPolicyDocument => {
             form().condition("[\"content-length-range\", 5]").sign().send(world)

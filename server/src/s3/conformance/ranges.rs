@@ -119,7 +119,7 @@ fn parts_are_read_by_number() {
     }
     for absent in [1, 3, 6] {
         let get = world.ask("GET", &format!("/bucket/key?partNumber={absent}"), &[], b"");
-        refused(&get, 400, "InvalidPart");
+        refused(&get, 416, "InvalidPartNumber");
     }
     let both = world.ask("GET", "/bucket/key?partNumber=2", &[("range", "bytes=0-1")], b"");
     refused(&both, 400, "InvalidRequest");
@@ -127,5 +127,5 @@ fn parts_are_read_by_number() {
     assert_eq!(world.ask("PUT", "/bucket/whole", &[], b"data").status, 200);
     let get = world.ask("GET", "/bucket/whole?partNumber=1", &[], b"");
     assert_eq!((get.status, get.text(), get.header("x-amz-mp-parts-count")), (206, "data", ""));
-    refused(&world.ask("GET", "/bucket/whole?partNumber=2", &[], b""), 400, "InvalidPart");
+    refused(&world.ask("GET", "/bucket/whole?partNumber=2", &[], b""), 416, "InvalidPartNumber");
 }

@@ -120,7 +120,7 @@ fn objects_of_every_size_come_back_and_are_not_on_the_drives() {
         assert_eq!((written.header(CUSTOMER[2]), written.header(CUSTOMER[1])), (own[2].1, ""));
         assert!(size == 0 || written.header("etag") != etag(&body));
         let head = good(world.ask("HEAD", "/bucket/key", &[&own[..], &[with_sums]].concat(), b""));
-        assert_eq!((head.header(CUSTOMER[0]), head.header("x-amz-checksum-crc32")), (AES, ""));
+        assert_eq!((head.header(CUSTOMER[0]), head.header("x-amz-checksum-crc32")), (AES, &*crc));
         assert_eq!(world.ask("GET", "/bucket", &[], b"").element("Size"), size.to_string());
         // It stays what it is when it is described anew.
         good(world.ask("PUT", "/bucket/key?tagging", &[], b"<Tagging><TagSet/></Tagging>"));
@@ -331,8 +331,13 @@ fn a_long_body_without_a_length_is_encrypted_piece_by_piece() {
     let own = bringing(CUSTOMER, &own);
     let request = TestRequest::new("PUT", "/bucket/key", "UNSIGNED-PAYLOAD");
     let request = own.iter().fold(request, |request, (name, value)| request.with(name, value));
-    assert_ne!(good(open_ends::put(&world, request, &body)).header("etag"), etag(&body));
-    assert!(good(get(&world, "key", &own)).body == body);
+    let (name, crc) = ("x-amz-checksum-crc32", crc32(&body));
+    let written = good(open_ends::put(&world, request.with(name, &crc), &body));
+    assert_ne!(written.header("etag"), etag(&body));
+    let read =
+        good(get(&world, "key", &[&own[..], &[("x-amz-checksum-mode", "ENABLED")]].concat()));
+    assert!(read.body == body);
+    assert_eq!([written.header(name), read.header(name)], [&crc; 2]);
 }
 
 #[test]
@@ -380,4 +385,58 @@ fn a_master_key_changes_without_a_loss_and_a_wrong_one_changes_nothing() {
     }
     restart(&world, master(7, &[]));
     refused(&get(&world, "key", &[]), 503, "ServiceUnavailable");
+}
+
+#[test]
+fn a_bucket_can_block_customer_keys() {
+    let (world, own) = (keyed(), key(1));
+    let own = bringing(CUSTOMER, &own);
+    let blocked = |name| {
+        format!(
+            "<BlockedEncryptionTypes><EncryptionType>{name}</EncryptionType></BlockedEncryptionTypes>"
+        )
+    };
+    let configuration = || world.ask("GET", "/bucket?encryption", &[], b"");
+    put(&world, "key", &own, b"data");
+    let id = begin(&world, "parts", &own);
+    for rule in
+        [blocked("SSE-C"), by_default("<SSEAlgorithm>AES256</SSEAlgorithm>") + &blocked("SSE-C")]
+    {
+        good(set_default(&world, &rule));
+        assert!(configuration().text().contains(&format!("<Rule>{rule}</Rule>")));
+        let part = format!("/bucket/parts?partNumber=1&uploadId={id}");
+        for (method, target) in
+            [("PUT", "/bucket/new"), ("POST", "/bucket/new?uploads"), ("PUT", &part)]
+        {
+            refused(&world.ask(method, target, &own, b""), 403, "AccessDenied");
+        }
+        assert_eq!(get(&world, "key", &own).body, b"data");
+        put(&world, "other", &[], b"data");
+    }
+    refused(&set_default(&world, &blocked("SSE-S3")), 400, "MalformedXML");
+    good(set_default(&world, &blocked("NONE")));
+    assert_eq!(configuration().element("EncryptionType"), "NONE");
+    put(&world, "new", &own, b"data");
+    good(set_default(&world, &blocked("SSE-C")));
+    good(world.ask("DELETE", "/bucket?encryption", &[], b""));
+    assert_eq!(configuration().status, 404);
+    put(&world, "new", &own, b"data");
+}
+
+#[test]
+fn checksums_under_a_customer_key_are_shown_only_with_the_key() {
+    let (world, own) = (keyed(), key(1));
+    let own = bringing(CUSTOMER, &own);
+    let (name, crc) = ("x-amz-checksum-crc32", crc32(b"data"));
+    put(&world, "key", &[&own[..], &[(name, &crc)]].concat(), b"data");
+    good(world.ask("DELETE", "/bucket/key?tagging", &[], b""));
+    let asking = [("x-amz-checksum-mode", "ENABLED"), ("x-amz-object-attributes", "Checksum")];
+    let asking = [&own[..], &asking].concat();
+    for method in ["GET", "HEAD"] {
+        assert_eq!(world.ask(method, "/bucket/key", &asking, b"").header(name), crc);
+    }
+    assert_eq!(get(&world, "key?attributes", &asking).element("ChecksumCRC32"), crc);
+    let store = world.store.clone();
+    let without_key = async move { store.head("bucket", &"key".into(), None).await };
+    assert_eq!(world.simulation.block_on(&world.runtime, without_key).unwrap().checksums, []);
 }

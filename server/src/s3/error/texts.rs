@@ -37,6 +37,7 @@ impl Code {
                 "One or more of the specified parts could not be found.  The part may not have \
                  been uploaded, or the specified entity tag may not match the part's entity tag."
             }
+            Self::InvalidPartNumber => "The requested partnumber is not satisfiable",
             Self::InvalidPartOrder => {
                 "The list of parts was not in ascending order. Parts must be ordered by part \
                  number."

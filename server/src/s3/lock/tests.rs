@@ -157,3 +157,42 @@ fn a_protection_that_cannot_be_given_fails_the_write() {
     let mixed = World::over(TestStore::new(1, NOW_MS.cast_signed()), false, |_| {});
     refused(&mixed.ask("PUT", "/bucket", &[WITH_LOCK], b""), 503, "ServiceUnavailable");
 }
+
+#[test]
+fn a_legal_hold_that_was_never_set_differs_from_one_that_is_off() {
+    let world = locked();
+    let get = |key: &str| world.ask("GET", &format!("/bucket/{key}?legal-hold"), &[], b"");
+    let is_unset = |key| refused(&get(key), 404, "NoSuchObjectLockConfiguration");
+    put(&world, &[]);
+    is_unset("key");
+    for status in ["OFF", "ON", "OFF"] {
+        let document = format!("<LegalHold><Status>{status}</Status></LegalHold>");
+        world.ask("PUT", "/bucket/key?legal-hold", &[], document.as_bytes());
+        assert_eq!(world.ask("DELETE", "/bucket/key?tagging", &[], b"").status, 204);
+        assert_eq!(get("key").element("Status"), status);
+        assert_eq!(world.ask("HEAD", "/bucket/key", &[], b"").header(HOLD.0), status);
+    }
+    let (source, off) = (("x-amz-copy-source", "bucket/key"), (HOLD.0, "OFF"));
+    world.ask("PUT", "/bucket/copy", &[source], b"");
+    is_unset("copy");
+    world.ask("PUT", "/bucket/copy", &[source, off], b"");
+    put(&world, &[off]);
+    assert_eq!([get("copy").element("Status"), get("key").element("Status")], ["OFF"; 2]);
+}
+
+#[test]
+fn a_version_from_before_versioning_can_be_locked() {
+    let world = world();
+    put(&world, &[]);
+    let enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    world.ask("PUT", "/bucket?versioning", &[], enabled);
+    assert_eq!(set_default(&world, "<Days>1</Days>").status, 200);
+    let hold = |status: &str| {
+        let document = format!("<LegalHold><Status>{status}</Status></LegalHold>");
+        world.ask("PUT", "/bucket/key?legal-hold&versionId=null", &[], document.as_bytes()).status
+    };
+    let remove = || world.ask("DELETE", "/bucket/key?versionId=null", &[], b"").status;
+    assert_eq!([hold("ON"), remove()], [200, 403]);
+    put(&world, &[]);
+    assert_eq!([remove(), hold("OFF"), remove()], [403, 200, 204]);
+}

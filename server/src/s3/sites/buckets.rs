@@ -172,7 +172,7 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         }
         match wanted.get(ENCRYPTION) {
             _ if !differs(ENCRYPTION) => {}
-            Some(document) => server.set_encryption(name, document.as_bytes()).await?,
+            Some(document) => server.set_shared_encryption(name, document.as_bytes()).await?,
             None => store.set_encryption(name, None, None).await?,
         }
         Ok(mark)

@@ -190,7 +190,7 @@ fn parts_of_a_completed_upload_can_be_read_one_by_one() {
     assert_eq!(second.header("content-range"), range);
     for number in [1, 3, 8] {
         let missing = world.ask("GET", &format!("/bucket/key?partNumber={number}"), &[], b"");
-        refused(&missing, 400, "InvalidPart");
+        refused(&missing, 416, "InvalidPartNumber");
     }
     refused(&world.ask("GET", "/bucket/key?partNumber=0", &[], b""), 400, "InvalidArgument");
     let both = world.ask("GET", "/bucket/key?partNumber=2", &[("range", "bytes=0-1")], b"");
