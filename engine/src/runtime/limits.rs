@@ -4,20 +4,16 @@
 //!
 //! - **io_uring** may be forbidden by the kernel's setting `kernel.io_uring_disabled` or by a
 //!   container's system call filter.
-//! - **Locked memory**: glommio does not start below [`MEMLOCK_BYTES_MIN`], whoever asks; older
-//!   kernels also account every ring to it, for all processes of the user together, unless the
-//!   process has CAP_IPC_LOCK. Drive I/O registers no buffers, so nothing else counts.
+//! - **Locked memory**: no minimum is checked (`engine/rlimit` turns glommio's check off), because only
+//!   the kernel knows whether it counts rings against the limit. One that does counts them for all
+//!   processes of the user together, unless the process has CAP_IPC_LOCK, and answers ENOMEM. Drive
+//!   I/O registers no buffers, and glommio continues without its own.
 //! - **Open files**: the soft limit is raised to the hard one, since every connection is a file.
 
 use std::io;
 
 use io_uring::IoUring;
 
-/// glommio's own demand.
-pub const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
-/// What the rings of a core may be accounted with: glommio's three, with 64 KiB of buffers
-/// registered with each, and those of its drives.
-const MEMLOCK_BYTES_PER_CORE: u64 = 384 << 10;
 /// Descriptors of a core: rings, eventfds, a listener, some drives.
 const OPEN_FILES_PER_CORE: u64 = 64;
 /// Descriptors of the process beyond those, without any connection.
@@ -33,28 +29,26 @@ pub struct Refusal {
     pub remedy: &'static str,
 }
 
-const MEMLOCK_REMEDY: &str = "Allow more locked memory: `ulimit -l unlimited` in the shell that \
-    starts this process, `LimitMEMLOCK=infinity` in its systemd unit, or `--ulimit memlock=-1` \
-    for `docker run`";
+const MEMLOCK_REMEDY: &str = "This kernel may count rings against RLIMIT_MEMLOCK. Raise that limit: \
+    `ulimit -l unlimited` in the shell that starts this process, `LimitMEMLOCK=infinity` in its \
+    systemd unit, or `--ulimit memlock=-1` for `docker run`. A Kubernetes pod inherits the limit \
+    of the container runtime: set `LimitMEMLOCK=infinity` with `systemctl edit containerd` (or \
+    crio) on the machine, restart that service, and recreate the pod";
 const OPEN_FILES_REMEDY: &str = "Allow more open files: `ulimit -n 1048576` in the shell that \
     starts this process, `LimitNOFILE=1048576` in its systemd unit, or \
     `--ulimit nofile=1048576:1048576` for `docker run`";
 const DISABLED_REMEDY: &str = "Allow io_uring: `sysctl kernel.io_uring_disabled=0`, and in a \
     container a system call filter that permits io_uring_setup, io_uring_enter and \
     io_uring_register (`docker run --security-opt seccomp=<profile>`; the default profile of \
-    recent versions forbids them)";
+    recent versions forbids them). On Kubernetes, RuntimeDefault forbids them too: use the \
+    Localhost profile that docs/install.md describes";
 const ABSENT_REMEDY: &str = "Use a Linux kernel of version 5.15 or later that is built with \
     io_uring, and in a container a system call filter that permits it";
 
 /// Raises the soft limits as far as needed and allowed, and checks all that `cores` cores need.
 pub(super) fn prepare(cores: u16) -> Result<(), Refusal> {
     let cores = u64::from(cores);
-    let memlock = raise(libc::RLIMIT_MEMLOCK).map_err(|error| unknown("locked memory", &error))?;
-    check_memlock(memlock)?;
-    if memlock < cores * MEMLOCK_BYTES_PER_CORE {
-        let wanted = cores * MEMLOCK_BYTES_PER_CORE;
-        tracing::warn!(memlock, wanted, "little locked memory: the cores may not start");
-    }
+    raise(libc::RLIMIT_MEMLOCK).map_err(|error| unknown("locked memory", &error))?;
     let files = raise(libc::RLIMIT_NOFILE).map_err(|error| unknown("open files", &error))?;
     check_open_files(files, cores)?;
     if files < OPEN_FILES_WANTED {
@@ -71,7 +65,7 @@ pub(super) fn explain(error: &io::Error) -> Option<Refusal> {
     let (reason, remedy) = match error.raw_os_error()? {
         libc::EPERM | libc::EACCES => ("io_uring is forbidden", DISABLED_REMEDY),
         libc::ENOSYS => ("io_uring is not available", ABSENT_REMEDY),
-        libc::ENOMEM => ("no more memory may be locked for rings", MEMLOCK_REMEDY),
+        libc::ENOMEM => ("the kernel refuses the memory for an io_uring ring", MEMLOCK_REMEDY),
         libc::EMFILE => ("no more files may be open", OPEN_FILES_REMEDY),
         _ => return None,
     };
@@ -80,15 +74,6 @@ pub(super) fn explain(error: &io::Error) -> Option<Refusal> {
 
 fn unknown(what: &str, error: &io::Error) -> Refusal {
     Refusal { reason: format!("{what}: {error}"), remedy: "Check the limits of this process" }
-}
-
-fn check_memlock(memlock: u64) -> Result<(), Refusal> {
-    if memlock >= MEMLOCK_BYTES_MIN {
-        return Ok(());
-    }
-    let (have, need) = (memlock >> 10, MEMLOCK_BYTES_MIN >> 10);
-    let reason = format!("only {have} KiB of memory may be locked, and {need} KiB are needed");
-    Err(Refusal { reason, remedy: MEMLOCK_REMEDY })
 }
 
 fn check_open_files(files: u64, cores: u64) -> Result<(), Refusal> {
@@ -201,22 +186,41 @@ mod tests {
 
     const FILES: (u64, u64) = (1024, 4096);
 
+    /// Whether this kernel lets the process have rings that are much larger than 64 KiB.
+    fn rings_are_not_counted() -> bool {
+        IoUring::new(4096).is_ok()
+    }
+
     #[test]
-    fn too_little_locked_memory_is_refused_with_the_remedy() {
+    fn cores_start_with_64_kib_of_locked_memory_unless_the_kernel_counts_rings() {
+        if std::env::var_os(ROLE).is_some() {
+            println!("rings are not counted: {}", rings_are_not_counted());
+        }
         if start_and_say() {
             return;
         }
-        let name = "too_little_locked_memory_is_refused_with_the_remedy";
+        let name = "cores_start_with_64_kib_of_locked_memory_unless_the_kernel_counts_rings";
         let root = is_root();
         for user in [None, Some(NOBODY)] {
             if user.is_some() && !(root && reachable_by_others()) {
                 continue;
             }
             let said = child(name, user, (65536, 65536), FILES);
-            assert!(said.contains("only 64 KiB of memory may be locked"), "{said}");
-            for remedy in ["ulimit -l", "LimitMEMLOCK=infinity", "--ulimit memlock=-1"] {
-                assert!(said.contains(remedy), "{said}");
-            }
+            let has_started = said.contains("said: Ok(())");
+            let is_counted = said.contains("rings are not counted: false");
+            assert!(has_started || (is_counted && said.contains(MEMLOCK_REMEDY)), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_kernel_that_refuses_memory_for_rings_is_explained() {
+        if start_and_say() {
+            return;
+        }
+        let name = "a_kernel_that_refuses_memory_for_rings_is_explained";
+        let said = child_after(name, None, || fail_io_uring_setup(libc::ENOMEM));
+        for remedy in ["ulimit -l", "LimitMEMLOCK=infinity", "memlock=-1", "Kubernetes"] {
+            assert!(said.contains(remedy), "{said}");
         }
     }
 
@@ -247,8 +251,8 @@ mod tests {
         assert!(said.contains("LimitNOFILE=1048576"), "{said}");
     }
 
-    /// Makes io_uring_setup fail with EPERM from now on, as a container's filter does.
-    fn forbid_io_uring() -> io::Result<()> {
+    /// Makes io_uring_setup fail with `errno` from now on, as a container's filter does.
+    fn fail_io_uring_setup(errno: i32) -> io::Result<()> {
         let statement = |code: u32, jump_if: u8, otherwise: u8, k: u32| libc::sock_filter {
             code: u16::try_from(code).expect("a small constant"),
             jt: jump_if,
@@ -256,7 +260,7 @@ mod tests {
             k,
         };
         let setup = u32::try_from(libc::SYS_io_uring_setup).expect("a small constant");
-        let refuse = libc::SECCOMP_RET_ERRNO | libc::EPERM.unsigned_abs();
+        let refuse = libc::SECCOMP_RET_ERRNO | errno.unsigned_abs();
         let mut filter = [
             statement(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
             statement(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, setup),
@@ -282,7 +286,7 @@ mod tests {
             return;
         }
         let name = "a_filter_that_forbids_io_uring_is_explained";
-        let said = child_after(name, None, forbid_io_uring);
+        let said = child_after(name, None, || fail_io_uring_setup(libc::EPERM));
         assert!(said.contains("io_uring is forbidden"), "{said}");
         assert!(said.contains("kernel.io_uring_disabled=0") && said.contains("seccomp"), "{said}");
     }
