@@ -14,8 +14,9 @@ storage:
   size: 100Gi
   className: ""
 
-# RuntimeDefault forbids io_uring. To confine the pods, put tools/container/seccomp.json on every machine as
-# /var/lib/kubelet/seccomp/basalt.json, and say: {type: Localhost, localhostProfile: basalt.json}
+# RuntimeDefault forbids io_uring, and the Pod Security levels "baseline" and "restricted" forbid Unconfined. For those
+# levels, put tools/container/seccomp.json on every machine as /var/lib/kubelet/seccomp/basalt.json, and set
+# {type: Localhost, localhostProfile: basalt.json}
 seccompProfile:
   type: Unconfined
 

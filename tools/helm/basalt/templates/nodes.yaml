@@ -1,4 +1,7 @@
 {{- $secret := required "existingSecret has to name a Secret with rootUser and rootPassword" .Values.existingSecret }}
+{{- if and (eq .Values.seccompProfile.type "Localhost") (not .Values.seccompProfile.localhostProfile) }}
+{{- fail "seccompProfile.localhostProfile has to name the profile below /var/lib/kubelet/seccomp, such as basalt.json" }}
+{{- end }}
 {{- $drives := until (int .Values.drivesPerNode) }}
 apiVersion: apps/v1
 kind: StatefulSet
