@@ -1,6 +1,16 @@
-//! What this server asks of others over HTTP: of those alone that an operator named, as webhooks, targets of
-//! replication and providers of identities. No redirect is followed, so nobody else is reached by their word, and no
-//! answer is read beyond what its asker takes.
+//! Outbound requests: to webhooks, identity providers, tiers and replication targets.
+//!
+//! A [`Transport`] exchanges one request for one response; `node/errands.rs` is the real one. The decisions above it
+//! (redirects, retries, proxies, which connections are kept) are in this folder and touch no socket.
+
+mod client;
+mod pool;
+mod proxy;
+mod redirect;
+mod retry;
+#[cfg(test)]
+pub(crate) mod testing;
+mod url;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -13,6 +23,13 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{LocalBoxStream, Stream, StreamExt};
 use http::{HeaderMap, Method, StatusCode, Uri};
 
+pub use client::{Service, client, within_limit};
+pub use pool::Pool;
+pub use proxy::{Proxies, Proxy};
+pub use redirect::Scope;
+pub use retry::{Retries, is_transient, retry_after};
+pub use url::{Origin, host_and_port, redacted};
+
 /// One request.
 #[derive(Clone, Debug)]
 pub struct Errand {
@@ -23,9 +40,9 @@ pub struct Errand {
     pub body: Bytes,
     /// In the place of `body`, where that is too long to be at hand.
     pub flow: Option<Flow>,
-    /// A longer answer is a fault.
+    /// Reading of the response stops beyond this length.
     pub answer_bytes_max: usize,
-    /// For everything, from the look-up of the name to the end of the answer.
+    /// The time-out of one attempt, from the look-up of the name to the end of the response.
     pub patience: Duration,
 }
 
@@ -44,8 +61,48 @@ pub struct Unanswered {
     pub reason: String,
 }
 
-/// Runs errands on one core.
+/// Sends requests on one core; [`client`] makes one.
 pub type Runner = Rc<dyn Fn(Errand) -> LocalBoxFuture<'static, Result<Response, Unanswered>>>;
+
+/// The HTTP connections of one core.
+pub trait Transport {
+    /// One exchange, without redirects. A body that is longer than `answer_bytes_max` is returned incomplete.
+    fn send(&self, request: Errand, route: Route) -> LocalBoxFuture<'_, Result<Response, Fault>>;
+
+    /// Connects as a request to this URL would, and sends no request. It has no time-out of its own.
+    fn probe(&self, to: &Uri) -> LocalBoxFuture<'_, Result<(), Fault>>;
+}
+
+/// Which connections a request may use.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    pub scope: Scope,
+    /// The request may arrive twice, so it can use a pooled connection and be repeated if that was stale.
+    pub is_idempotent: bool,
+}
+
+/// Why one exchange has no response.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Fault {
+    pub cause: Cause,
+    pub reason: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cause {
+    /// No connection was made.
+    NotSent,
+    /// The connection ended; the server may have acted on the request.
+    Interrupted,
+    /// A time-out, or a failure that an immediate retry would repeat.
+    Final,
+}
+
+impl Fault {
+    pub fn new(cause: Cause, reason: impl fmt::Display) -> Self {
+        Self { cause, reason: reason.to_string() }
+    }
+}
 
 /// A connection that speaks another protocol than HTTP.
 pub trait Line {

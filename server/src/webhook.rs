@@ -13,12 +13,13 @@ mod trouble;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::seam::Runtime;
 use bytes::Bytes;
 
-use crate::outgoing::Runner;
+use crate::outgoing::{self, Runner, Service, Transport};
 use courier::Courier;
 pub use target::{Target, targets};
 pub use trial::reach;
@@ -66,6 +67,7 @@ impl Sent {
 /// The targets of one kind, as one core serves them.
 pub struct Webhooks<R: Runtime> {
     runtime: R,
+    transport: Rc<dyn Transport>,
     errands: Runner,
     part: Part,
     /// By name.
@@ -73,8 +75,9 @@ pub struct Webhooks<R: Runtime> {
 }
 
 impl<R: Runtime> Webhooks<R> {
-    pub fn new(runtime: R, errands: Runner, part: Part) -> Self {
-        Self { runtime, errands, part, couriers: RefCell::default() }
+    pub fn new(runtime: R, transport: Rc<dyn Transport>, part: Part) -> Self {
+        let errands = outgoing::client(&runtime, &transport, Service::Webhook);
+        Self { runtime, transport, errands, part, couriers: RefCell::default() }
     }
 
     /// From now on there are these. What waits for one that is still there goes to where it is now.

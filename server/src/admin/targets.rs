@@ -1,5 +1,6 @@
 //! Calls about the targets of a bucket's replication, and the JSON in which clients tell of one.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -74,7 +75,6 @@ pub fn parse(document: &[u8]) -> Result<RemoteTarget, Refusal> {
         (told.r#type != "replication", "a type other than replication"),
         (told.bandwidthlimit > 0, "a limit of the bandwidth"),
         (told.replication_sync, "synchronous replication"),
-        (!["", "auto", "on"].contains(&told.path.as_str()), "the bucket in the name of the host"),
         (
             !told.api.is_empty() && !told.api.eq_ignore_ascii_case("s3v4"),
             "a signature other than S3v4",
@@ -95,6 +95,18 @@ pub fn parse(document: &[u8]) -> Result<RemoteTarget, Refusal> {
             "a region has letters, digits and dashes",
         ));
     }
+    let path_style = match told.path.as_str() {
+        "" | "auto" => None,
+        "on" => Some(true),
+        "off" => Some(false),
+        _ => return Err(Refusal::because(Reason::InvalidArgument, "path is on, off or auto")),
+    };
+    let host = told.endpoint.split(':').next().unwrap_or_default();
+    if path_style == Some(false) && (host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok()) {
+        let why =
+            "path off puts the bucket into the host name, so the endpoint cannot be an IP address";
+        return Err(Refusal::because(Reason::InvalidArgument, why));
+    }
     let pause_max = match told.health_check_duration {
         0 => USUAL_PAUSE_MAX,
         nanoseconds => Duration::from_nanos(nanoseconds),
@@ -107,6 +119,7 @@ pub fn parse(document: &[u8]) -> Result<RemoteTarget, Refusal> {
         is_secure: told.secure,
         bucket: told.targetbucket,
         region: told.region,
+        path_style,
         pause_max_s: pause_max.as_secs().max(1),
         source: 0,
     })

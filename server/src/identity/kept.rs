@@ -70,6 +70,9 @@ pub struct RemoteTarget {
     pub is_secure: bool,
     pub bucket: String,
     pub region: String,
+    /// Whether the bucket is in the path rather than in the host name; without a value the endpoint decides.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path_style: Option<bool>,
     /// The longest pause between two tries while it takes nothing.
     pub pause_max_s: u64,
     /// The incarnation of the bucket that is replicated.
@@ -117,6 +120,7 @@ impl Tier {
             is_secure,
             bucket,
             region,
+            path_style: None,
             pause_max_s,
             source,
         }

@@ -50,6 +50,7 @@ impl Address {
             is_secure: self.is_secure,
             bucket: bucket.to_owned(),
             region: self.region.clone(),
+            path_style: None,
             pause_max_s: PAUSE_MAX_S,
             source: 0,
         }

@@ -1,78 +1,173 @@
-//! Runs errands: one connection for each, over TLS where the address says so.
+//! The HTTP transport of one core: opens connections, directly or through a proxy, and keeps them for reuse.
+//!
+//! Invariant: a server may close an idle connection while a request is on its way, and the client cannot tell whether
+//! the request had an effect. So only idempotent requests use the pool.
 
-use std::cell::RefCell;
+mod connection;
+
+use std::cell::{Cell, RefCell};
 use std::io;
-use std::pin::{Pin, pin};
+use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::runtime::net::{self, TcpStream};
-use basalt_engine::seam::Clock;
-use bytes::{Bytes, BytesMut};
+use basalt_engine::seam::{Clock, Spawn};
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
-use http::header::{HOST, HeaderValue};
-use http::uri::{Scheme, Uri};
-use http_body::{Body, Frame, SizeHint};
-use hyper::client::conn::http1;
-use hyper::rt::{Read, Write};
+use futures_util::future::{Either, LocalBoxFuture, select};
+use http::Uri;
 use rustls::ClientConfig;
 
 use super::secure::SecureStream;
 use super::stream::HttpStream;
-use crate::outgoing::{Errand, Flow, Response, Runner, Unanswered};
+use crate::outgoing::{
+    Cause, Errand, Fault, Origin, Pool, Proxies, Proxy, Response, Route, Scope, Transport,
+};
 use crate::tls::Authorities;
+use connection::Connection;
 
 /// To one address; a name may have several.
 const CONNECT: Duration = Duration::from_secs(5);
 /// By ALPN.
 const HTTP: &[u8] = b"http/1.1";
+/// Of a proxy's response to CONNECT.
+const TUNNEL_HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// A runner for one core.
-pub(super) fn runner(runtime: &GlommioRuntime, authorities: Authorities) -> Runner {
-    let errands =
-        Rc::new(Errands { runtime: runtime.clone(), authorities, trust: RefCell::default() });
-    Rc::new(move |errand| {
-        let errands = Rc::clone(&errands);
-        async move {
-            let to = errand.to.to_string();
-            errands.run(errand).await.map_err(|error| Unanswered { to, reason: reason(&error) })
-        }
-        .boxed_local()
-    })
+/// Read once for all cores, so that each warning is logged once.
+static PROXIES: LazyLock<Proxies> = LazyLock::new(|| {
+    let (proxies, warnings) = Proxies::read(|name| std::env::var(name).ok());
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    proxies
+});
+
+/// The transport for one core, with the proxies that the environment of the process names.
+pub(super) fn transport(runtime: &GlommioRuntime, authorities: Authorities) -> Rc<dyn Transport> {
+    Rc::new(Connections::new(runtime, authorities, PROXIES.clone()))
 }
 
-struct Errands {
+struct Connections {
     runtime: GlommioRuntime,
     authorities: Authorities,
+    proxies: Proxies,
     /// Read once: all that a machine trusts is much to read.
     trust: RefCell<Option<Arc<ClientConfig>>>,
+    idle: Rc<Idle>,
 }
 
-impl Errands {
-    async fn run(&self, errand: Errand) -> io::Result<Response> {
-        let limit = pin!(self.runtime.sleep(errand.patience));
-        match select(pin!(self.ask(errand)), limit).await {
-            Either::Left((answer, _)) => answer,
-            Either::Right(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time")),
+#[derive(Default)]
+struct Idle {
+    pool: RefCell<Pool<Connection>>,
+    /// Whether the task runs that closes expired connections.
+    is_watched: Cell<bool>,
+}
+
+impl Transport for Connections {
+    fn send(&self, request: Errand, route: Route) -> LocalBoxFuture<'_, Result<Response, Fault>> {
+        async move {
+            let limit = pin!(self.runtime.sleep(request.patience));
+            match select(pin!(self.exchange(&request, route)), limit).await {
+                Either::Left((outcome, _)) => outcome,
+                Either::Right(_) => Err(Fault::new(Cause::Final, "no answer in time")),
+            }
+        }
+        .boxed_local()
+    }
+
+    fn probe(&self, to: &Uri) -> LocalBoxFuture<'_, Result<(), Fault>> {
+        let origin = origin(to);
+        async move { self.dial(&origin?, Scope::Any).await.map(drop) }.boxed_local()
+    }
+}
+
+impl Connections {
+    fn new(runtime: &GlommioRuntime, authorities: Authorities, proxies: Proxies) -> Self {
+        let (trust, idle) = Default::default();
+        Self { runtime: runtime.clone(), authorities, proxies, trust, idle }
+    }
+
+    async fn exchange(&self, request: &Errand, route: Route) -> Result<Response, Fault> {
+        let origin = origin(&request.to)?;
+        if route.is_idempotent
+            && let Some(mut connection) = self.take(&origin, route.scope)
+        {
+            match connection.exchange(request).await {
+                Ok(response) => {
+                    self.keep(origin, connection);
+                    return Ok(response);
+                }
+                // The server has closed the connection. Only the caller can produce a streamed body again.
+                Err(_) if !connection.has_responded() && request.flow.is_none() => {}
+                Err(fault) => return Err(fault),
+            }
+        }
+        let mut connection = self.open(&origin, route.scope).await?;
+        let response = connection.exchange(request).await?;
+        if route.is_idempotent {
+            self.keep(origin, connection);
+        }
+        Ok(response)
+    }
+
+    fn take(&self, origin: &Origin, scope: Scope) -> Option<Connection> {
+        loop {
+            let mut connection = self.idle.pool.borrow_mut().take(origin)?;
+            if connection.is_within(scope) && connection.is_reusable() {
+                return Some(connection);
+            }
         }
     }
 
-    async fn ask(&self, errand: Errand) -> io::Result<Response> {
-        let host = errand.to.host().ok_or_else(|| io::Error::other("the address has no host"))?;
-        let host = host.trim_matches(['[', ']']);
-        let is_secure = errand.to.scheme() == Some(&Scheme::HTTPS);
-        let port = errand.to.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-        let stream = connect(host, port).await?;
-        if is_secure {
-            let stream = SecureStream::connect(stream, self.trust()?, host).await?;
-            exchange(stream, errand).await
-        } else {
-            exchange(HttpStream::new(stream), errand).await
+    fn keep(&self, origin: Origin, mut connection: Connection) {
+        if !connection.is_reusable() {
+            return;
         }
+        self.idle.pool.borrow_mut().put(origin, connection, self.runtime.now());
+        if self.idle.is_watched.replace(true) {
+            return;
+        }
+        let (idle, clock) = (Rc::clone(&self.idle), self.runtime.clone());
+        self.runtime.spawn(async move {
+            let expire = || idle.pool.borrow_mut().expire(clock.now());
+            while let Some(pause) = expire() {
+                clock.sleep(pause).await;
+            }
+            idle.is_watched.set(false);
+        });
+    }
+
+    async fn open(&self, origin: &Origin, scope: Scope) -> Result<Connection, Fault> {
+        let (stream, proxy) = self.dial(origin, scope).await?;
+        let peer = proxy.is_none().then(|| stream.peer_address().ip());
+        if !origin.is_secure {
+            return Connection::new(HttpStream::new(stream), peer, proxy.cloned()).await;
+        }
+        let secured = async { SecureStream::connect(stream, self.trust()?, &origin.host).await };
+        Connection::new(secured.await.map_err(not_connected)?, peer, None).await
+    }
+
+    /// A stream to the origin, or to the proxy that forwards plain HTTP to it.
+    async fn dial(
+        &self,
+        origin: &Origin,
+        scope: Scope,
+    ) -> Result<(TcpStream, Option<&Proxy>), Fault> {
+        let Some(proxy) = self.proxies.choose(origin) else {
+            let stream = connect_within(&origin.host, origin.port, scope).await;
+            return Ok((stream.map_err(not_connected)?, None));
+        };
+        let through = async {
+            let stream = connect(&proxy.origin.host, proxy.origin.port).await?;
+            if origin.is_secure {
+                tunnel(&stream, proxy, origin).await?;
+            }
+            Ok((stream, Some(proxy)))
+        };
+        through.await.map_err(not_connected).map_err(|fault| {
+            Fault::new(fault.cause, format!("proxy {}: {}", proxy.origin, fault.reason))
+        })
     }
 
     fn trust(&self) -> io::Result<Arc<ClientConfig>> {
@@ -85,111 +180,68 @@ impl Errands {
     }
 }
 
+fn origin(url: &Uri) -> Result<Origin, Fault> {
+    Origin::of(url).ok_or_else(|| Fault::new(Cause::Final, "the address is not a valid HTTP URL"))
+}
+
+/// A time-out, a bad certificate and a refusal by policy would only happen again.
+fn not_connected(error: io::Error) -> Fault {
+    use io::ErrorKind::{InvalidData, PermissionDenied, TimedOut};
+    let is_final = matches!(error.kind(), InvalidData | PermissionDenied | TimedOut);
+    Fault::new(if is_final { Cause::Final } else { Cause::NotSent }, connection::reason(&error))
+}
+
 pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    let mut trouble = io::Error::from(io::ErrorKind::NotFound);
-    for found in net::resolve(host, port).await? {
-        match TcpStream::connect(found, CONNECT).await {
+    connect_within(host, port, Scope::Any).await
+}
+
+async fn connect_within(host: &str, port: u16, scope: Scope) -> io::Result<TcpStream> {
+    let mut last_error = io::Error::new(
+        io::ErrorKind::PermissionDenied,
+        format!("it redirects to {host}, a loopback or link-local address, which is not followed"),
+    );
+    let is_permitted = |address: &SocketAddr| scope.permits(address.ip());
+    for address in net::resolve(host, port).await?.into_iter().filter(is_permitted) {
+        match TcpStream::connect(address, CONNECT).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => trouble = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(trouble)
+    Err(last_error)
 }
 
-async fn exchange(
-    stream: impl Read + Write + Unpin + 'static,
-    errand: Errand,
-) -> io::Result<Response> {
-    let (mut sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
-    let answer = async {
-        let answer = sender.send_request(request(&errand)?).await.map_err(io::Error::other)?;
-        let (head, mut body) = answer.into_parts();
-        let mut bytes = BytesMut::new();
-        while let Some(frame) =
-            std::future::poll_fn(|task| Pin::new(&mut body).poll_frame(task)).await
-        {
-            let Ok(data) = frame.map_err(io::Error::other)?.into_data() else { continue };
-            if bytes.len() + data.len() > errand.answer_bytes_max {
-                return Err(io::Error::other("the answer is too long"));
-            }
-            bytes.extend_from_slice(&data);
+/// Asks the proxy at the other end of `stream` to connect it to `origin`.
+async fn tunnel(stream: &TcpStream, proxy: &Proxy, origin: &Origin) -> io::Result<()> {
+    let mut request = format!("CONNECT {origin} HTTP/1.1\r\nHost: {origin}\r\n").into_bytes();
+    if let Some(credentials) = &proxy.credentials {
+        request.extend([b"Proxy-Authorization: ", credentials.as_bytes(), b"\r\n"].concat());
+    }
+    request.extend(b"\r\n");
+    stream.write_all(&request).await?;
+    // Byte by byte, because all that follows the head belongs to TLS.
+    let mut head = Vec::new();
+    while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
+        if head.len() == TUNNEL_HEAD_BYTES_MAX {
+            let reason = format!("its response is longer than {TUNNEL_HEAD_BYTES_MAX} bytes");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
-        Ok(Response { status: head.status, headers: head.headers, body: bytes.freeze() })
-    };
-    // The connection moves only while it is polled; it may end before the answer was taken from it.
-    match select(pin!(answer), pin!(connection)).await {
-        Either::Left((answer, _)) => answer,
-        Either::Right((_, answer)) => answer.await,
+        let mut byte = [0];
+        stream.read_exact(&mut byte).await?;
+        head.extend(byte);
     }
-}
-
-fn request(errand: &Errand) -> io::Result<http::Request<Carried>> {
-    let path = errand.to.path_and_query().map_or("/", |path| path.as_str());
-    let whole = || Carried::Whole(Some(errand.body.clone()));
-    let mut request = http::Request::new(errand.flow.clone().map_or_else(whole, Carried::Flowing));
-    *request.method_mut() = errand.method.clone();
-    *request.uri_mut() = path.parse::<Uri>().map_err(io::Error::other)?;
-    *request.headers_mut() = errand.headers.clone();
-    let authority = errand.to.authority().map_or("", |authority| authority.as_str());
-    let host = authority.rsplit('@').next().unwrap_or_default();
-    let host = HeaderValue::from_str(host).map_err(io::Error::other)?;
-    request.headers_mut().insert(HOST, host);
-    Ok(request)
-}
-
-/// The body of an errand.
-enum Carried {
-    Whole(Option<Bytes>),
-    Flowing(Flow),
-}
-
-impl Carried {
-    fn left(&self) -> u64 {
-        match self {
-            Self::Whole(bytes) => bytes.as_ref().map_or(0, |bytes| bytes.len() as u64),
-            Self::Flowing(flow) => flow.left(),
+    let head = String::from_utf8_lossy(&head);
+    let status = head.strip_prefix("HTTP/1.").and_then(|rest| rest.split_whitespace().nth(1));
+    match status.and_then(|status| status.parse::<u16>().ok()) {
+        Some(200..300) => Ok(()),
+        Some(status) => {
+            let kind = match status {
+                500.. => io::ErrorKind::Other,
+                _ => io::ErrorKind::PermissionDenied,
+            };
+            Err(io::Error::new(kind, format!("it answers {status} to CONNECT {origin}")))
         }
+        None => Err(io::Error::new(io::ErrorKind::InvalidData, "its response is not HTTP")),
     }
-}
-
-impl Body for Carried {
-    type Data = Bytes;
-    type Error = io::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        task: &mut Context<'_>,
-    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let piece = match &mut *self {
-            Self::Whole(bytes) => {
-                Poll::Ready(bytes.take().filter(|bytes| !bytes.is_empty()).map(Ok))
-            }
-            Self::Flowing(flow) => flow.poll_piece(task),
-        };
-        piece.map_ok(Frame::data)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.left() == 0
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left())
-    }
-}
-
-/// With all that led to it: hyper's own words alone say little.
-fn reason(error: &io::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.get_ref().and_then(|inner| inner.source());
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text = format!("{text}: {cause_text}");
-        }
-        source = cause.source();
-    }
-    text
 }
 
 #[cfg(test)]

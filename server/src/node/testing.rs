@@ -15,7 +15,8 @@ pub(super) struct Stranger {
 
 impl Stranger {
     pub(super) fn new() -> Self {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]);
+        let made =
+            rcgen::generate_simple_self_signed(["127.0.0.1", "hook.test"].map(str::to_owned));
         let made = made.expect("a certificate");
         let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
@@ -31,6 +32,10 @@ impl Stranger {
         listener: &TcpListener,
     ) -> StreamOwned<ServerConnection, TcpStream> {
         let (stream, _) = listener.accept().expect("a connection");
+        self.secure(stream)
+    }
+
+    pub(super) fn secure(&self, stream: TcpStream) -> StreamOwned<ServerConnection, TcpStream> {
         let tls = ServerConnection::new(Arc::clone(&self.config)).expect("a connection");
         StreamOwned::new(tls, stream)
     }

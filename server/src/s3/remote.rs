@@ -1,6 +1,9 @@
-//! One request to the bucket of a target or a tier: signed, sent, and its answer told apart into success and trouble.
+//! One request to the bucket of a target or a tier: signed, sent, retried, and its answer told apart into success and
+//! trouble. Redirects are not followed, because a signature is valid for one host.
 //!
 //! Invariant: a request whose body stands still ends, however long that body is.
+
+mod addressing;
 
 use std::fmt;
 use std::pin::pin;
@@ -14,10 +17,14 @@ use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 
 use crate::identity::RemoteTarget;
-use crate::outgoing::{Errand, Flow, Response};
+use crate::outgoing::{
+    self, Cause, Errand, Fault, Flow, Response, Retries, Route, is_transient, within_limit,
+};
 use crate::s3::sigv4::{ALGORITHM, Scope, Signed, SigningKey, UNSIGNED_PAYLOAD, hex_into};
 use crate::s3::target::{Target, encode_into};
 use crate::s3::{Server, date, xml};
+use addressing::Address;
+pub(super) use addressing::region_of_location;
 
 /// For an answer, and for the next bytes of a body to be taken.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -25,6 +32,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const LONG_PATIENCE: Duration = Duration::from_secs(120);
 const BODY_PATIENCE: Duration = Duration::from_secs(7 * 24 * 3600);
 const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RETRIES: Retries = Retries::new(5, Duration::from_secs(20));
+/// Errors that S3 asks clients to retry, also when their status is 200 or 400.
+const TRANSIENT_CODES: [&str; 3] = ["InternalError", "RequestTimeout", "SlowDown"];
 /// What says that every other request would fail too.
 const CODES_OF_ALL: [&str; 5] = [
     "AuthorizationHeaderMalformed",
@@ -34,14 +44,17 @@ const CODES_OF_ALL: [&str; 5] = [
     "SignatureDoesNotMatch",
 ];
 
+#[derive(Clone)]
 pub(super) struct Call {
     method: Method,
     key: Bytes,
     query: String,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
-    pub(super) flow: Option<Flow>,
     pub(super) answer_bytes_max: usize,
+    /// Whether the request may arrive twice.
+    pub(super) is_idempotent: bool,
+    pub(super) retries: Retries,
 }
 
 impl Call {
@@ -52,12 +65,13 @@ impl Call {
     pub(super) fn of_object(method: Method, key: &Bytes, query: String) -> Self {
         let (headers, body) = (HeaderMap::new(), Bytes::new());
         Self {
+            is_idempotent: method.is_idempotent(),
+            retries: RETRIES,
             method,
             key: key.clone(),
             query,
             headers,
             body,
-            flow: None,
             answer_bytes_max: ANSWER_BYTES_MAX,
         }
     }
@@ -108,10 +122,20 @@ impl Trouble {
         let (status, code) = (answer.status, text("Code"));
         let is_down = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
         let reason = format!("it answers {} {code} {}", status.as_u16(), text("Message"));
+        let header =
+            answer.headers.get("x-amz-bucket-region").and_then(|value| value.to_str().ok());
+        let region =
+            header.into_iter().chain([text("Region")]).find(|it| addressing::is_region(it));
+        let reason = match region {
+            Some(region) if status.is_redirection() => {
+                format!("{} (the bucket is in the region {region})", reason.trim())
+            }
+            _ => reason,
+        };
         Some(Self {
             status: Some(status),
             code: code.to_owned(),
-            region: text("Region").to_owned(),
+            region: region.unwrap_or_default().to_owned(),
             is_of_target: is_down || status.is_redirection() || CODES_OF_ALL.contains(&code),
             reason: reason.trim().chars().filter(|one| !one.is_control()).take(400).collect(),
         })
@@ -130,14 +154,46 @@ pub(super) struct Remote<'a, M: Mailbox, R: Runtime> {
 }
 
 impl<M: Mailbox, R: Runtime> Remote<'_, M, R> {
+    /// Bucket and key, as `x-amz-copy-source` has them.
     pub(super) fn path(&self, key: &[u8]) -> String {
-        let mut path = format!("/{}/", self.target.bucket).into_bytes();
-        encode_into(key, true, &mut path);
-        String::from_utf8(path).expect("ASCII")
+        format!("/{}/{}", self.target.bucket, encoded_key(key))
     }
 
     pub(super) async fn ask(&self, call: Call) -> Result<Response, Trouble> {
-        let errand = self.errand(call)?;
+        self.upload(call, async || Ok(None)).await
+    }
+
+    /// As [`Self::ask`] with a streamed body, which `open` produces for each attempt.
+    pub(super) async fn upload(
+        &self,
+        call: Call,
+        open: impl AsyncFn() -> Result<Option<Flow>, Trouble>,
+    ) -> Result<Response, Trouble> {
+        let (mut retries, is_idempotent) = (call.retries, call.is_idempotent);
+        loop {
+            let flow = open().await?;
+            let outcome = self.send(self.errand(call.clone(), flow.clone())?, is_idempotent).await;
+            if let Some(fault) = flow.and_then(|flow| flow.fault().map(Trouble::own)) {
+                return Err(fault);
+            }
+            let trouble = match &outcome {
+                Ok(answer) => match Trouble::of_answer(answer) {
+                    Some(trouble) => trouble,
+                    None => return Ok(answer.clone()),
+                },
+                Err(fault) => Trouble::of_target(&fault.reason),
+            };
+            let may_retry = is_transient(&outcome, is_idempotent)
+                || (is_idempotent && TRANSIENT_CODES.contains(&trouble.code.as_str()));
+            let runtime = &self.server.inner.runtime;
+            if !may_retry || !retries.wait(runtime, outcome.as_ref().ok()).await {
+                return Err(trouble);
+            }
+        }
+    }
+
+    /// One attempt.
+    async fn send(&self, errand: Errand, is_idempotent: bool) -> Result<Response, Fault> {
         let (flow, runtime) = (errand.flow.clone(), &self.server.inner.runtime);
         let stall = async {
             let Some(flow) = &flow else { return std::future::pending().await };
@@ -149,31 +205,31 @@ impl<M: Mailbox, R: Runtime> Remote<'_, M, R> {
                 }
             }
         };
-        let answer = match select((self.server.inner.errands)(errand), pin!(stall)).await {
-            Either::Left((answer, _)) => answer.map_err(|unanswered| unanswered.reason),
-            Either::Right(_) => Err("it takes no more of a body, or does not answer".to_owned()),
-        };
-        if let Some(fault) = flow.as_ref().and_then(Flow::fault) {
-            return Err(Trouble::own(fault));
+        let (route, bytes_max) =
+            (Route { scope: outgoing::Scope::Any, is_idempotent }, errand.answer_bytes_max);
+        match select(self.server.inner.errands.send(errand, route), pin!(stall)).await {
+            Either::Left((answer, _)) => within_limit(answer?, bytes_max),
+            Either::Right(_) => {
+                Err(Fault::new(Cause::Final, "it takes no more of a body, or does not answer"))
+            }
         }
-        let answer = answer.map_err(Trouble::of_target)?;
-        Trouble::of_answer(&answer).map_or(Ok(answer), Err)
     }
 
-    fn errand(&self, mut call: Call) -> Result<Errand, Trouble> {
-        let (target, path) = (self.target, self.path(&call.key));
+    fn errand(&self, mut call: Call, flow: Option<Flow>) -> Result<Errand, Trouble> {
+        let target = self.target;
+        let Address { host, bucket_path, region } = Address::of(target);
+        let path = format!("{bucket_path}/{}", encoded_key(&call.key));
         let scheme = if target.is_secure { "https" } else { "http" };
-        let to = format!("{scheme}://{}{path}?{}", target.endpoint, call.query);
+        let to = format!("{scheme}://{host}{path}?{}", call.query);
         let to: Uri = to.parse().map_err(Trouble::own)?;
-        let region = if target.region.is_empty() { "us-east-1" } else { &target.region };
         let timestamp = date::compact(self.server.inner.runtime.wall().0);
         let scope = Scope { timestamp, region: region.to_owned(), service: "s3" };
-        call.set(HOST.as_str(), &target.endpoint)?;
+        call.set(HOST.as_str(), &host)?;
         call.set("x-amz-date", &scope.timestamp)?;
         call.set("x-amz-content-sha256", UNSIGNED_PAYLOAD)?;
         let mut names: Vec<&str> = call.headers.keys().map(HeaderName::as_str).collect();
         names.sort_unstable();
-        let parsed = Target::parse(&path, Some(&call.query));
+        let parsed = Target::parse("/", Some(&call.query));
         let signed = Signed {
             method: call.method.as_str(),
             raw_path: &path,
@@ -191,7 +247,7 @@ impl<M: Mailbox, R: Runtime> Remote<'_, M, R> {
         let key = SigningKey::derive(target.secret.reveal(), &scope);
         hex_into(&key.sign(&signed.string_to_sign(&scope)), &mut authorization);
         call.set(AUTHORIZATION.as_str(), &authorization)?;
-        let Call { method, mut headers, body, flow, answer_bytes_max, .. } = call;
+        let Call { method, mut headers, body, answer_bytes_max, .. } = call;
         let writes = matches!(method, Method::PUT | Method::POST);
         if writes {
             headers
@@ -204,4 +260,10 @@ impl<M: Mailbox, R: Runtime> Remote<'_, M, R> {
         };
         Ok(Errand { method, to, headers, body, flow, answer_bytes_max, patience })
     }
+}
+
+fn encoded_key(key: &[u8]) -> String {
+    let mut encoded = Vec::new();
+    encode_into(key, true, &mut encoded);
+    String::from_utf8(encoded).expect("ASCII")
 }

@@ -17,7 +17,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use super::shelf::{self, Kept};
 use super::trouble::Trouble;
 use super::{Part, Sent, Target};
-use crate::outgoing::{Errand, Runner};
+use crate::outgoing::{Errand, Runner, retry_after};
 
 /// Documents that are packed together at most.
 const PACK_DOCUMENTS_MAX: usize = 1000;
@@ -27,6 +27,7 @@ const AT_ONCE: usize = 8;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Of a file, with pauses of a minute together.
 const READS_MAX: u32 = 6;
+/// The rest of a longer response is not read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Courier<R: Runtime> {
@@ -267,14 +268,17 @@ impl<R: Runtime> Way<R> {
             self.count(|sent| sent.sending += 1);
             let answered = (self.errands)(errand).await;
             self.count(|sent| sent.sending -= 1);
-            let trouble = match answered {
+            let (trouble, asked_pause) = match answered {
                 Ok(answer) if answer.status.is_success() => {
                     self.endpoint.ends("documents are delivered again");
                     self.count(|sent| sent.delivered += count);
                     break true;
                 }
-                Ok(answer) => format!("it answers {}", answer.status),
-                Err(unanswered) => unanswered.reason,
+                Ok(answer) => (
+                    format!("it answers {}", answer.status),
+                    retry_after(&answer, self.runtime.wall()),
+                ),
+                Err(unanswered) => (unanswered.reason, None),
             };
             self.count(|sent| sent.failures += count);
             let place = self.target.borrow().place();
@@ -283,7 +287,7 @@ impl<R: Runtime> Way<R> {
             if is_given_up || self.is_dismissed.get() {
                 break is_given_up;
             }
-            self.runtime.sleep(pause).await;
+            self.runtime.sleep(pause.max(asked_pause.unwrap_or_default().min(PAUSE_MAX))).await;
             attempt += 1;
             pause = (pause * 2).min(PAUSE_MAX).max(self.target.borrow().pause);
         };

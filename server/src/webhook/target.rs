@@ -10,6 +10,7 @@ use crate::config::parse_duration;
 use crate::environment::{Environment, Variable};
 use crate::events;
 use crate::identity::Secret;
+use crate::outgoing::{host_and_port, redacted};
 use crate::refusal::Refusal;
 use crate::settings::{Section, Stored, subsystem};
 
@@ -138,13 +139,12 @@ impl Target {
 
     /// Without what it may say beside the address: that can be a secret.
     pub(super) fn place(&self) -> String {
-        self.origin() + self.endpoint.path()
+        redacted(&self.endpoint)
     }
 
     /// Scheme and host.
     pub fn origin(&self) -> String {
-        let authority = self.endpoint.authority().map_or("", |authority| authority.as_str());
-        let host = authority.rsplit('@').next().unwrap_or_default();
+        let host = host_and_port(&self.endpoint);
         format!("{}://{host}", self.endpoint.scheme_str().unwrap_or_default())
     }
 }
@@ -155,6 +155,12 @@ fn address(variable: &Variable<'_>) -> Result<Uri, Refusal> {
         is_web && address.host().is_some_and(|host| !host.is_empty())
     });
     address.ok_or_else(|| {
+        // An invalid URL cannot be split reliably, so all that may be userinfo is hidden.
+        let value = match variable.value.rsplit_once('@') {
+            Some((_, rest)) => &format!("…@{rest}"),
+            None => variable.value,
+        };
+        let variable = &Variable { name: variable.name.clone(), value };
         refuse(variable, "it is no address", "write it whole: https://logs.example.com/audit")
     })
 }

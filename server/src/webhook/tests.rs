@@ -5,37 +5,32 @@ use std::rc::Rc;
 
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{SimRuntime, Simulation};
-use futures_util::FutureExt;
-use http::{HeaderMap, StatusCode};
 
 use super::*;
 use crate::environment::Environment;
-use crate::outgoing::{Errand, Response, Unanswered};
+use crate::outgoing::testing::{Mock, response};
 use crate::settings::Section;
 
 /// An endpoint, and what reached it.
 #[derive(Default)]
 struct Endpoint {
     is_away: Cell<bool>,
+    /// In place of one 200.
+    next_response: Cell<Option<outgoing::Response>>,
     taken: RefCell<Vec<(String, String)>>,
 }
 
 impl Endpoint {
-    fn runner(self: &Rc<Self>) -> Runner {
+    fn transport(self: &Rc<Self>) -> Rc<dyn Transport> {
         let endpoint = Rc::clone(self);
-        Rc::new(move |errand: Errand| {
-            let answer = if endpoint.is_away.get() {
-                let (to, reason) = (errand.to.to_string(), "nobody is there".to_owned());
-                Err(Unanswered { to, reason })
-            } else {
+        Mock::transport(move |errand| {
+            std::future::ready((!endpoint.is_away.get()).then(|| {
                 let token = errand.headers.get("authorization");
                 let token = token.map_or("", |token| token.to_str().expect("text")).to_owned();
                 let body = String::from_utf8(errand.body.to_vec()).expect("text");
                 endpoint.taken.borrow_mut().push((format!("{} {token}", errand.to), body));
-                let headers = HeaderMap::new();
-                Ok(Response { status: StatusCode::OK, headers, body: Bytes::new() })
-            };
-            std::future::ready(answer).boxed_local()
+                endpoint.next_response.take().unwrap_or_else(|| response(200, &[], ""))
+            }))
         })
     }
 
@@ -62,7 +57,7 @@ fn core(
     cores: u16,
 ) -> Webhooks<SimRuntime> {
     let part = Part { node: "node:9000".to_owned(), core, cores };
-    Webhooks::new(runtime.clone(), endpoint.runner(), part)
+    Webhooks::new(runtime.clone(), endpoint.transport(), part)
 }
 
 fn send(webhooks: &Webhooks<SimRuntime>, documents: impl IntoIterator<Item = u32>) {
@@ -223,4 +218,30 @@ fn what_cannot_be_reached_is_refused_when_it_is_set() {
     ] {
         assert!(decide(&[endpoint, (name, value)]).is_err(), "{name}={value}");
     }
+}
+
+#[test]
+fn retry_after_delays_the_next_attempt_by_a_minute_at_most() {
+    for (asked, pause) in [("20", 20), ("86400", 60)] {
+        let simulation = Simulation::new(1);
+        let (runtime, endpoint) = (simulation.group(), Rc::new(Endpoint::default()));
+        let webhooks = core(&runtime, &endpoint, 0, 1);
+        webhooks.aim(&[target(&[])]);
+        endpoint.next_response.set(Some(response(429, &[("retry-after", asked)], "")));
+        send(&webhooks, [1]);
+        simulation.run_for(Duration::from_secs(pause - 1));
+        assert_eq!(endpoint.bodies(), ["1"]);
+        simulation.run_for(Duration::from_secs(2));
+        assert_eq!(endpoint.bodies(), ["1"]);
+        assert_eq!(webhooks.sent()["audit_webhook:hook"].delivered, 1);
+    }
+}
+
+#[test]
+fn the_refusal_of_an_endpoint_does_not_show_its_password() {
+    let variables = [("MINIO_AUDIT_WEBHOOK_ENDPOINT_hook", "http://logs:my secret@logs.example/")];
+    let section = Section::parse("audit_webhook:hook").expect("it is there");
+    let refusal = Target::decide(&section, &Environment::of(&variables)).expect_err("a space");
+    let text = format!("{refusal:?}");
+    assert!(text.contains("logs.example") && !text.contains("secret"), "{text}");
 }

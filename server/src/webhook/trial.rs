@@ -6,36 +6,29 @@ use std::time::Duration;
 use basalt_engine::seam::Runtime;
 use futures_util::future::{Either, select};
 use http::Uri;
-use http::uri::Scheme;
 
 use super::{Target, Webhooks, shelf};
-use crate::outgoing::{Destination, Dialer};
+use crate::outgoing::Transport;
 
-/// Fails with the cause unless the endpoint takes a connection in time.
+/// Fails with the cause unless the endpoint takes a connection in time. For plain HTTP through a proxy, only
+/// the proxy is tried.
 pub async fn reach(
     runtime: &impl Runtime,
-    dialer: &Dialer,
+    transport: &dyn Transport,
     endpoint: &Uri,
     patience: Duration,
 ) -> Result<(), String> {
-    let usual = if endpoint.scheme() == Some(&Scheme::HTTPS) { 443 } else { 80 };
-    let to = Destination {
-        host: endpoint.host().unwrap_or_default().trim_matches(['[', ']']).to_owned(),
-        port: endpoint.port_u16().unwrap_or(usual),
-        is_secure: false,
-        trusts_anybody: false,
-    };
-    match select(dialer(to), pin!(runtime.sleep(patience))).await {
-        Either::Left((line, _)) => line.map(drop).map_err(|error| error.to_string()),
+    match select(transport.probe(endpoint), pin!(runtime.sleep(patience))).await {
+        Either::Left((outcome, _)) => outcome.map_err(|fault| fault.reason),
         Either::Right(_) => Err("no answer in time".to_owned()),
     }
 }
 
 impl<R: Runtime> Webhooks<R> {
     /// Fails with cause and remedy where this node cannot reach the endpoint, or write into the directory.
-    pub async fn try_out(&self, dialer: &Dialer, target: &Target) -> Result<(), String> {
+    pub async fn try_out(&self, target: &Target) -> Result<(), String> {
         let Target { name, endpoint, patience, .. } = target;
-        reach(&self.runtime, dialer, endpoint, *patience).await.map_err(|cause| {
+        reach(&self.runtime, &*self.transport, endpoint, *patience).await.map_err(|cause| {
             let origin = target.origin();
             format!("{name} does not reach {origin}: {cause}; start what listens there first")
         })?;

@@ -1,127 +1,263 @@
-//! Errands to servers of the test's own, on loopback.
-#![expect(clippy::disallowed_methods, reason = "whoever is asked runs on a thread of its own")]
-use std::io::{BufRead, BufReader, Read as _};
+//! The transport against servers and proxies of the test's own, on loopback.
+#![expect(clippy::disallowed_methods, reason = "each server runs on a thread of its own")]
+use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::mpsc;
-use std::thread;
+use std::thread::{self, JoinHandle};
 
 use basalt_engine::runtime::{Options, start};
-use http::{HeaderMap, Method, StatusCode};
+use bytes::Bytes;
+use http::Method;
 
 use super::*;
 use crate::node::testing::Stranger;
+use crate::outgoing::Flow;
+use crate::outgoing::testing::request;
 
-fn errand(to: &str) -> Errand {
-    Errand {
-        method: Method::POST,
-        to: to.parse().expect("an address"),
-        headers: HeaderMap::new(),
-        body: Bytes::from_static(b"a word"),
-        flow: None,
-        answer_bytes_max: 100,
-        patience: Duration::from_secs(30),
-    }
-}
+const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nwell";
+const POOLED: Route = Route { scope: Scope::Any, is_idempotent: true };
 
-/// Runs one errand on a core of its own.
-fn run(
-    errand: impl Fn() -> Errand + Clone + Send + Sync + 'static,
+/// Runs `test` with a transport on a core of its own.
+fn run<T: Send + 'static>(
     authorities: Authorities,
-) -> Result<Response, Unanswered> {
+    proxies: Proxies,
+    test: impl AsyncFn(Connections) -> T + Clone + Send + 'static,
+) -> T {
     let (sender, receiver) = mpsc::channel();
     let running = start(&Options::new(1, 1 << 20), move |runtime| {
-        let (errand, sender) = (errand(), sender.clone());
-        let runner = runner(&runtime, authorities.clone());
-        async move { sender.send(runner(errand).await).expect("the test waits") }
+        let transport = Connections::new(&runtime, authorities.clone(), proxies.clone());
+        let (test, sender) = (test.clone(), sender.clone());
+        async move { sender.send(test(transport).await).expect("the test waits") }
     });
     running.expect("a core").join().expect("it ends well");
-    receiver.recv().expect("an answer")
+    receiver.recv().expect("an outcome")
 }
 
-/// Takes one request and gives this answer; tells the request's first line, host and body.
-fn serve(
-    mut stream: impl std::io::Read + std::io::Write,
-    answer: &str,
-) -> (String, String, String) {
-    let mut reader = BufReader::new(&mut stream);
-    let mut line = || {
-        let mut line = String::new();
-        reader.read_line(&mut line).expect("a line");
-        line.trim_end().to_owned()
-    };
-    let first = line();
-    let head: Vec<String> =
-        std::iter::repeat_with(&mut line).take_while(|l| !l.is_empty()).collect();
-    let field = |name: &str| {
-        let found = head.iter().find_map(|line| line.strip_prefix(name));
-        found.expect("a field").trim().to_owned()
-    };
-    let length: usize = field("content-length:").parse().expect("a number");
-    let host = field("host:");
-    let mut body = vec![0; length];
-    reader.read_exact(&mut body).expect("a body");
-    stream.write_all(answer.as_bytes()).expect("written");
+fn directly<T: Send + 'static>(test: impl AsyncFn(Connections) -> T + Clone + Send + 'static) -> T {
+    run(Authorities::default(), Proxies::default(), test)
+}
+
+fn server<T: Send + 'static>(
+    serve: impl FnOnce(TcpListener) -> T + Send + 'static,
+) -> (SocketAddr, JoinHandle<T>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    (listener.local_addr().expect("bound"), thread::spawn(move || serve(listener)))
+}
+
+fn accept(listener: &TcpListener) -> std::net::TcpStream {
+    listener.accept().expect("a connection").0
+}
+
+/// Reads one request, writes `response`, and returns the request.
+fn serve(stream: &mut (impl Read + Write), response: &str) -> String {
+    let mut request = String::new();
+    while !request.ends_with("\r\n\r\n") {
+        let mut byte = [0];
+        stream.read_exact(&mut byte).expect("a head");
+        request.push(byte[0].into());
+    }
+    let length = request.lines().find_map(|line| line.strip_prefix("content-length: "));
+    let mut body = vec![0; length.map_or(0, |length| length.parse().expect("a number"))];
+    stream.read_exact(&mut body).expect("a body");
+    stream.write_all(response.as_bytes()).expect("written");
     stream.flush().expect("written");
-    (first, host, String::from_utf8(body).expect("text"))
+    request + std::str::from_utf8(&body).expect("text")
+}
+
+/// Returns when the client has closed the connection without sending more.
+fn await_close(mut stream: std::net::TcpStream) {
+    assert_eq!(stream.read(&mut [0]).unwrap_or(0), 0, "the connection is not used again");
+}
+
+fn post(address: SocketAddr) -> Errand {
+    request(Method::POST, &format!("http://{address}/hook?a=b"))
+}
+
+fn streamed(address: SocketAddr) -> Errand {
+    let pieces = futures_util::stream::iter(["bo", "dy"].map(|piece| Ok(Bytes::from(piece))));
+    Errand { flow: Some(Flow::new(4, pieces)), ..post(address) }
+}
+
+async fn body(transport: &Connections, request: Errand) -> Bytes {
+    transport.send(request, POOLED).await.expect("a response").body
+}
+
+fn trusting(stranger: &Stranger) -> (tempfile::TempDir, Authorities) {
+    let place = tempfile::tempdir().expect("a directory");
+    std::fs::create_dir(place.path().join("CAs")).expect("made");
+    std::fs::write(place.path().join("CAs/hook.crt"), &stranger.certificate).expect("written");
+    let authorities = Authorities::of(place.path());
+    (place, authorities)
+}
+
+fn proxy_at(address: SocketAddr) -> Proxies {
+    let is_proxy = |name: &str| name.starts_with("HTTP");
+    Proxies::read(|name| is_proxy(name).then(|| format!("http://u:secret@{address}"))).0
 }
 
 #[test]
-fn a_request_is_answered() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("bound");
-    let server = thread::spawn(move || {
-        let (stream, _) = listener.accept().expect("a connection");
-        serve(stream, "HTTP/1.1 202 Accepted\r\nContent-Length: 4\r\n\r\nwell")
+fn requests_share_a_connection() {
+    let (address, server) = server(|listener| {
+        let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nwell\r\n0\r\n\r\n";
+        let mut stream = accept(&listener);
+        [OK, chunked, "HTTP/1.1 204 No Content\r\n\r\n", OK].map(|one| serve(&mut stream, one))
     });
-    let answer = run(move || errand(&format!("http://{address}/hook?a=b")), Authorities::default())
-        .expect("an answer");
-    assert_eq!((answer.status, &answer.body[..]), (StatusCode::ACCEPTED, &b"well"[..]));
-    let (first, host, body) = server.join().expect("served");
-    assert_eq!(first, "POST /hook?a=b HTTP/1.1");
-    assert_eq!((host, body), (address.to_string(), "a word".to_owned()));
+    let bodies = directly(async move |transport| {
+        let mut bodies = Vec::new();
+        for request in [post(address), streamed(address), post(address), post(address)] {
+            bodies.push(body(&transport, request).await);
+        }
+        bodies
+    });
+    assert_eq!(bodies, ["well", "well", "", "well"]);
+    let expected =
+        format!("POST /hook?a=b HTTP/1.1\r\nhost: {address}\r\ncontent-length: 4\r\n\r\nbody");
+    assert_eq!(server.join().expect("served"), [&*expected; 4]);
 }
 
 #[test]
-fn answers_without_an_end_are_given_up() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("bound");
-    let server = thread::spawn(move || {
-        let (stream, _) = listener.accept().expect("a connection");
-        let long = format!("HTTP/1.1 200 OK\r\nContent-Length: 101\r\n\r\n{}", "a".repeat(101));
-        serve(stream, &long);
-        // Never answered: it is held until the other side gives up.
-        let (mut silent, _) = listener.accept().expect("a connection");
-        silent.read_to_end(&mut Vec::new()).expect("closed by the other side");
+fn a_request_on_a_stale_connection_is_repeated_unless_its_body_was_streamed() {
+    let (address, server) = server(|listener| {
+        for _ in 0..2 {
+            let mut stream = accept(&listener);
+            serve(&mut stream, OK);
+            serve(&mut stream, "");
+        }
     });
-    let to = move || format!("http://{address}/");
-    let refused = run(move || errand(&to()), Authorities::default()).expect_err("it is too long");
-    assert_eq!(refused, Unanswered { to: to(), reason: "the answer is too long".to_owned() });
-    let impatient = move || Errand { patience: Duration::from_millis(200), ..errand(&to()) };
-    let refused = run(impatient, Authorities::default()).expect_err("nobody answers");
-    assert_eq!(refused.reason, "no answer in time");
+    let outcome = directly(async move |transport| {
+        assert_eq!(body(&transport, post(address)).await, "well");
+        assert_eq!(body(&transport, post(address)).await, "well");
+        transport.send(streamed(address), POOLED).await
+    });
+    assert_eq!(outcome.expect_err("it is closed").cause, Cause::Interrupted);
     server.join().expect("served");
 }
 
-/// A certificate that signed itself is trusted where an operator put it among the authorities, and nowhere else.
 #[test]
-fn only_who_is_trusted_is_asked() {
-    let place = tempfile::tempdir().expect("a directory");
+fn a_request_that_is_not_idempotent_gets_a_new_connection_and_is_sent_once() {
+    let (address, server) = server(|listener| {
+        let mut pooled = accept(&listener);
+        serve(&mut pooled, OK);
+        serve(&mut accept(&listener), "");
+        await_close(pooled);
+    });
+    let outcome = directly(async move |transport| {
+        body(&transport, post(address)).await;
+        transport.send(post(address), Route { is_idempotent: false, ..POOLED }).await
+    });
+    assert_eq!(outcome.expect_err("it is closed").cause, Cause::Interrupted);
+    server.join().expect("served");
+}
+
+#[test]
+fn a_connection_is_closed_after_a_long_response_a_time_out_or_connection_close() {
+    let (address, server) = server(|listener| {
+        let long = format!("HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n{}", "a".repeat(101));
+        let closing = OK.replace("OK", "OK\r\nConnection: close");
+        for response in [&long, &closing] {
+            let mut stream = accept(&listener);
+            serve(&mut stream, response);
+            await_close(stream);
+        }
+        accept(&listener).read_to_end(&mut Vec::new()).expect("closed by the client");
+    });
+    let outcome = directly(async move |transport| {
+        assert_eq!(body(&transport, post(address)).await.len(), 101);
+        assert_eq!(body(&transport, post(address)).await, "well");
+        let impatient = Errand { patience: Duration::from_millis(200), ..post(address) };
+        transport.send(impatient, POOLED).await
+    });
+    assert_eq!(outcome.expect_err("no response"), Fault::new(Cause::Final, "no answer in time"));
+    server.join().expect("served");
+}
+
+#[test]
+fn the_scope_applies_to_resolved_names_and_to_pooled_connections() {
+    let (address, server) = server(|listener| {
+        let mut stream = accept(&listener);
+        serve(&mut stream, OK);
+        await_close(stream);
+    });
+    let outcome = directly(async move |transport| {
+        let request = request(Method::GET, &format!("http://localhost:{}/", address.port()));
+        body(&transport, request.clone()).await;
+        transport.send(request, Route { scope: Scope::Remote, ..POOLED }).await
+    });
+    let fault = outcome.expect_err("it is loopback");
+    assert!(fault.cause == Cause::Final && fault.reason.contains("loopback"), "{fault:?}");
+    server.join().expect("served");
+}
+
+/// A self-signed certificate is trusted if the operator has put it among the authorities, and not otherwise.
+#[test]
+fn only_a_trusted_server_gets_requests() {
     let stranger = Stranger::new();
-    let authorities = place.path().join("CAs");
-    std::fs::create_dir(&authorities).expect("made");
-    std::fs::write(authorities.join("hook.crt"), &stranger.certificate).expect("written");
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("bound");
-    let server = thread::spawn(move || {
+    let (_place, authorities) = trusting(&stranger);
+    let (address, server) = server(move |listener| {
         let refused = stranger.accept(&listener).read(&mut [0; 1]);
         assert!(refused.is_err(), "the certificate is refused");
-        let answer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
-        serve(stranger.accept(&listener), answer)
+        serve(&mut stranger.accept(&listener), OK)
     });
-    let secure = move || errand(&format!("https://{address}/"));
-    let refused = run(secure, Authorities::default()).expect_err("nobody vouches for it");
-    assert!(refused.reason.contains("certificate"), "{refused}");
-    let answer = run(secure, Authorities::of(place.path())).expect("it is trusted");
-    assert_eq!(answer.status, StatusCode::OK);
+    let send = async move |transport: Connections| {
+        transport.send(request(Method::POST, &format!("https://{address}/")), POOLED).await
+    };
+    let fault = directly(send).expect_err("it is not trusted");
+    assert!(fault.cause == Cause::Final && fault.reason.contains("certificate"), "{fault:?}");
+    assert_eq!(run(authorities, Proxies::default(), send).expect("it is trusted").status, 200);
     server.join().expect("served");
+}
+
+#[test]
+fn plain_http_is_forwarded_by_the_proxy() {
+    let (address, proxy) = server(|listener| serve(&mut accept(&listener), OK));
+    run(Authorities::default(), proxy_at(address), async |transport| {
+        body(&transport, request(Method::POST, "http://hook.test:81?a=b")).await
+    });
+    let seen = proxy.join().expect("served");
+    assert!(seen.starts_with("POST http://hook.test:81/?a=b HTTP/1.1\r\nhost: hook.test:81\r\n"));
+    assert!(seen.contains("proxy-authorization: Basic dTpzZWNyZXQ=\r\n"), "{seen}");
+}
+
+#[test]
+fn https_goes_through_a_tunnel_that_is_reused() {
+    let stranger = Stranger::new();
+    let (_place, authorities) = trusting(&stranger);
+    let (address, proxy) = server(move |listener| {
+        let mut stream = accept(&listener);
+        let connect = serve(&mut stream, "HTTP/1.0 200 Connection established\r\n\r\n");
+        let mut stream = stranger.secure(stream);
+        (connect, [OK; 2].map(|response| serve(&mut stream, response)))
+    });
+    run(authorities, proxy_at(address), async |transport| {
+        for _ in 0..2 {
+            body(&transport, request(Method::POST, "https://hook.test/a")).await;
+        }
+    });
+    let (connect, requests) = proxy.join().expect("served");
+    let expected = "CONNECT hook.test:443 HTTP/1.1\r\nHost: hook.test:443\r\n\
+        Proxy-Authorization: Basic dTpzZWNyZXQ=\r\n\r\n";
+    assert_eq!(connect, expected);
+    assert_eq!(
+        requests,
+        ["POST /a HTTP/1.1\r\nhost: hook.test\r\ncontent-length: 4\r\n\r\nbody"; 2]
+    );
+}
+
+#[test]
+fn a_probe_goes_through_the_proxy_and_reports_its_refusal() {
+    let (address, proxy) = server(|listener| {
+        let padded = |length: usize| format!("HTTP/1.1 200 {}\r\n\r\n", "a".repeat(length - 17));
+        let refusal = "HTTP/1.1 407 Proxy Authentication Required\r\n\r\n".to_owned();
+        for response in [refusal, padded(16 << 10), padded((16 << 10) + 1)] {
+            serve(&mut accept(&listener), &response);
+        }
+    });
+    let outcomes = run(Authorities::default(), proxy_at(address), async |transport| {
+        let url = "https://hook.test/".parse().expect("a URL");
+        [transport.probe(&url).await, transport.probe(&url).await, transport.probe(&url).await]
+    });
+    let fault = |reason| Err(Fault::new(Cause::Final, format!("proxy {address}: {reason}")));
+    let too_long = fault("its response is longer than 16384 bytes");
+    assert_eq!(outcomes, [fault("it answers 407 to CONNECT hook.test:443"), Ok(()), too_long]);
+    proxy.join().expect("served");
 }

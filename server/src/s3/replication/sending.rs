@@ -309,8 +309,8 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         if info.etag.parts == 0 {
             call.set("content-md5", &BASE64.encode(info.etag.md5))?;
         }
-        call.flow = self.bytes_to_send(name, info, Span { start: 0, end: info.size }).await?;
-        self.remote.ask(call).await
+        let span = Span { start: 0, end: info.size };
+        self.remote.upload(call, async || self.bytes_to_send(name, info, span).await).await
     }
 
     /// In the parts that it has here, so that its ETag is the same.
@@ -357,8 +357,8 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
             if !is_comparable {
                 call.set("content-md5", &self.md5_of(name, info, part.span).await?)?;
             }
-            call.flow = self.bytes_to_send(name, info, part.span).await?;
-            let answer = self.remote.ask(call).await?;
+            let open = async || self.bytes_to_send(name, info, part.span).await;
+            let answer = self.remote.upload(call, open).await?;
             let etag = unquoted(header(&answer, "etag").unwrap_or_default());
             sums.update(u128::from_str_radix(etag, 16).unwrap_or_default().to_be_bytes());
             document.element("Part", |xml| {

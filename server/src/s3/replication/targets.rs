@@ -15,7 +15,7 @@ use crate::object::Bucket;
 use crate::replication::{ARN_PREFIX, TargetId, uuid};
 use crate::s3::answer::{self, Answer};
 use crate::s3::error::{Code, Failure};
-use crate::s3::remote::{Call, Remote, Trouble};
+use crate::s3::remote::{Call, Remote, Trouble, region_of_location};
 use crate::s3::request::check_bucket_name;
 use crate::s3::target::Query;
 use crate::s3::{Server, date, xml};
@@ -159,17 +159,25 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             "NoSuchBucket" => Refusal::because(Reason::RemoteTargetMissing, trouble),
             _ => Refusal::because(Reason::RemoteTargetUnanswered, trouble),
         };
-        if target.region.is_empty() {
+        let is_region_unknown = target.region.is_empty();
+        if is_region_unknown {
             // Who may not ask where the bucket is may still be right about it.
             target.region = match ask(&target, "location").await {
                 Ok(told) => xml::parse(&told.body, "LocationConstraint")
-                    .map(|root| root.text)
+                    .map(|root| region_of_location(&root.text).to_owned())
                     .unwrap_or_default(),
                 Err(trouble) if trouble.status.is_none() => return Err(refusal(trouble)),
                 Err(trouble) => trouble.region,
             };
         }
-        let versioning = ask(&target, "versioning").await.map_err(refusal)?;
+        let versioning = match ask(&target, "versioning").await {
+            Err(trouble) if is_region_unknown && !trouble.region.is_empty() => {
+                target.region = trouble.region;
+                ask(&target, "versioning").await
+            }
+            asked => asked,
+        };
+        let versioning = versioning.map_err(refusal)?;
         if text(&versioning.body, "VersioningConfiguration", "Status").as_deref() != Some("Enabled")
         {
             return Err(Reason::RemoteTargetUnversioned.into());
@@ -239,7 +247,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 "credentials": { "accessKey": target.access_key },
                 "targetbucket": target.bucket,
                 "secure": target.is_secure,
-                "path": "auto",
+                "path": target.path_style.map_or("auto", |is_on| if is_on { "on" } else { "off" }),
                 "api": "s3v4",
                 "arn": target.arn,
                 "type": "replication",

@@ -65,18 +65,9 @@ impl Sites {
         if self.down.get() == Some(site) || self.is_answering.replace(true) {
             return None;
         }
-        let method = ["GET", "HEAD", "PUT", "POST", "DELETE"]
-            .into_iter()
-            .find(|one| errand.method == **one)?;
-        let mut request = TestRequest::new(method, errand.to.path(), "");
-        request.query = errand.to.query().unwrap_or_default().to_owned();
-        let text =
-            |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
-        request.headers =
-            errand.headers.iter().map(|(name, value)| (name.to_string(), text(value))).collect();
-        let Response { status, headers, body } = self.worlds[site].send(&request, &errand.body);
+        let response = deliver(&self.worlds[site], errand);
         self.is_answering.set(false);
-        Some(outgoing::Response { status: status.try_into().ok()?, headers, body: body.into() })
+        response
     }
 
     fn pass(&self, seconds: u64) {
@@ -89,6 +80,18 @@ impl Sites {
     fn count(&self, beginning: &str) -> usize {
         self.heard.borrow().iter().filter(|line| line.starts_with(beginning)).count()
     }
+}
+
+fn deliver(world: &World, errand: &Errand) -> Option<outgoing::Response> {
+    let method =
+        ["GET", "HEAD", "PUT", "POST", "DELETE"].into_iter().find(|one| errand.method == **one)?;
+    let mut request = TestRequest::new(method, errand.to.path(), "");
+    request.query = errand.to.query().unwrap_or_default().to_owned();
+    let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    request.headers =
+        errand.headers.iter().map(|(name, value)| (name.to_string(), text(value))).collect();
+    let Response { status, headers, body } = world.send(&request, &errand.body);
+    Some(outgoing::Response { status: status.try_into().ok()?, headers, body: body.into() })
 }
 
 /// Has drives free all that nothing needs.

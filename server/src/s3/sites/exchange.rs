@@ -19,6 +19,7 @@ use super::League;
 use crate::admin::refusal::{Reason, Refusal};
 use crate::admin::{self, sites};
 use crate::identity::{Address, Secret, Site};
+use crate::outgoing::Retries;
 use crate::s3::Server;
 use crate::s3::error::Failure;
 use crate::s3::remote::{Call, Remote, Trouble};
@@ -59,10 +60,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         body: Bytes,
     ) -> Result<Bytes, Trouble> {
         let (method, path, _) = call.line();
+        let is_idempotent = call == sites::Call::Exchange;
         let target = address.target("minio", access_key.to_owned(), secret.clone());
         let path = Bytes::from(format!("admin/{}/{path}", admin::VERSION));
         let mut call = Call::of_object(method.parse().expect("a method"), &path, String::new());
         (call.body, call.answer_bytes_max) = (body, ANSWER_BYTES_MAX);
+        // The periodic exchange, or the administrator, repeats a call that has failed.
+        (call.is_idempotent, call.retries) = (is_idempotent, Retries::NONE);
         let remote = Remote { server: self, target: &target };
         match select(pin!(remote.ask(call)), pin!(self.inner.runtime.sleep(PATIENCE))).await {
             Either::Left((answer, _)) => Ok(answer?.body),

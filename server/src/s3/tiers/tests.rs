@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::*;
 use crate::object::Pass;
+use crate::outgoing::testing::response;
 use crate::outgoing::{Errand, Response};
 use crate::s3::testing::ALICE;
 use crate::s3::testing::administrator::{ROOT, Told, ask, put_sealed};
@@ -191,4 +192,43 @@ fn a_rule_takes_objects_to_a_tier_which_stays_while_they_do() {
     assert!(
         other.objects.borrow().is_empty() && world.ask("GET", "/bucket/key", &[], b"").body == body
     );
+}
+
+#[test]
+fn a_read_from_a_tier_has_five_attempts() {
+    let ((world, other), body) = (with_other(), bytes(100_000));
+    add(&world, AS_IT_IS).is_done();
+    assert_eq!(world.ask("PUT", "/bucket/key", &[], &body).status, 200);
+    assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], RULE.as_bytes()).status, 200);
+    pass(&world);
+    let error =
+        |status, code| Some(response(status, &[], &format!("<Error><Code>{code}</Code></Error>")));
+    let get_after = |failures: Vec<Option<Response>>| {
+        let (failures, other) = (RefCell::new(failures), Rc::clone(&other));
+        world.connect_to(move |errand| {
+            failures.borrow_mut().pop().unwrap_or_else(|| other.answer(errand))
+        });
+        world.ask("GET", "/bucket/key", &[], b"")
+    };
+    let four = vec![error(503, "SlowDown"), error(400, "RequestTimeout"), None, error(500, "")];
+    assert!(get_after(four).body == body);
+    refused(&get_after(vec![error(503, "SlowDown"); 5]), 503, "ServiceUnavailable");
+    refused(&get_after(vec![error(403, "AccessDenied")]), 503, "ServiceUnavailable");
+}
+
+#[test]
+fn a_tier_at_aws_learns_its_region_and_uses_virtual_host_style() {
+    let (world, other) = with_other();
+    world.connect_to(move |errand| {
+        if errand.to.host() != Some("bucket.s3.eu-west-3.amazonaws.com") {
+            return Some(response(301, &[("x-amz-bucket-region", "eu-west-3")], ""));
+        }
+        assert_eq!(errand.headers["host"], errand.to.host().unwrap());
+        assert!(errand.headers["authorization"].to_str().unwrap().contains("/eu-west-3/s3/"));
+        assert!(errand.to.path().starts_with("/moved/"), "{}", errand.to);
+        let to = format!("http://cold.test/bucket{}", errand.to.path()).parse().unwrap();
+        other.answer(&Errand { to, ..errand.clone() })
+    });
+    add(&world, ("Endpoint", "https://s3.amazonaws.com")).is_done();
+    assert_eq!(ask(&world, ROOT, "GET", "tier").document[0]["MinIO"]["Region"], "eu-west-3");
 }

@@ -5,9 +5,13 @@ use basalt_engine::sim::WallSkew;
 use super::*;
 use crate::object::testing::WALL_START_MS;
 use crate::object::{AskedEncryption, CustomerKey, DAY_MS, Pass, Put, Whole};
+use crate::outgoing::testing::response;
+use crate::s3::Domains;
 use crate::s3::conformance::{begin, complete, put_part};
 use crate::s3::testing::world::{bytes, etag};
 
+/// Of each request.
+const ATTEMPTS: usize = 5;
 const TAGS: &[u8] =
     b"<Tagging><TagSet><Tag><Key>c</Key><Value>d e</Value></Tag></TagSet></Tagging>";
 const LOCK: &[u8] = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
@@ -83,7 +87,8 @@ fn versions_wait_for_a_target_that_is_down_and_arrive_in_order() {
     assert_eq!(sites.count("PUT http://2.test"), 2, "nor is it sent anything twice");
     assert_eq!(status(here, &format!("key?versionId={first}")), "FAILED");
     assert_eq!(status(here, "key"), "PENDING");
-    assert!((3..12).contains(&sites.count("HEAD http://1.test")), "{:?}", sites.heard);
+    let tries = sites.count("HEAD http://1.test").div_ceil(ATTEMPTS);
+    assert!((3..12).contains(&tries), "{:?}", sites.heard);
     let listed = ask(here, ROOT, "GET", "list-remote-targets?bucket=bucket").document;
     let is_down = |target: &&Value| target["isOnline"] == false;
     let down: Vec<_> = listed
@@ -362,4 +367,79 @@ fn what_is_encrypted_arrives_so_or_not_at_all() {
         assert!(replica.header(asked.0) == asked.1 && replica.body == body, "{key}");
     }
     assert_eq!((queued(here), versions(there).matches("<Key>").count()), (json!(0), 2));
+}
+
+#[test]
+fn every_request_of_an_upload_survives_a_slow_down() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    replicate(here, 1, "");
+    let (others, is_slow) = (Rc::downgrade(&sites), Cell::new(false));
+    here.connect_to(move |errand| match !is_slow.replace(!is_slow.get()) {
+        true => Some(response(503, &[], "<Error><Code>SlowDown</Code></Error>")),
+        false => others.upgrade()?.answer(errand),
+    });
+    let body = bytes(200_000);
+    put(here, "key", &[], &body);
+    let id = begin(here, "key", &[]);
+    put_part(here, "key", &id, 1, &body);
+    assert_eq!(complete(here, "key", &id, &[(1, &etag(&body))]).status, 200);
+    start_sender(here);
+    sites.pass(6);
+    assert_eq!(versions(there), versions(here));
+    assert_eq!(sites.count("PUT http://1.test"), 2);
+}
+
+#[test]
+fn a_target_with_path_off_is_addressed_and_signed_in_virtual_host_style() {
+    let sites = Sites::new(2);
+    let (here, there) = (&sites.worlds[0], &sites.worlds[1]);
+    let hosting =
+        there.beside_with(|settings| settings.domains = Domains::parse("1.test").unwrap());
+    here.connect_to(move |errand| {
+        assert_eq!(errand.to.host(), Some("bucket.1.test"));
+        deliver(&hosting, errand)
+    });
+    let told = set_target(here, 1, &json!({"path": "off"}));
+    let arn = told.document.as_str().unwrap_or_else(|| panic!("{told:?}"));
+    let rule = format!(
+        "<Rule><Status>Enabled</Status><Destination><Bucket>{arn}</Bucket></Destination></Rule>"
+    );
+    assert_eq!(set_rules(here, &rule).status, 200);
+    put(here, "a%20b/c", &[], b"data");
+    start_sender(here);
+    sites.pass(4);
+    assert_eq!(versions(there), versions(here));
+    let listed = ask(here, ROOT, "GET", "list-remote-targets?bucket=bucket").document;
+    assert_eq!(listed[0]["path"], "off");
+    for unusable in [json!({"path": "maybe"}), json!({"path": "off", "endpoint": "192.0.2.1:9000"})]
+    {
+        set_target(here, 1, &unusable).is(400, "XMinioAdminInvalidArgument");
+    }
+}
+
+#[test]
+fn the_region_of_a_target_is_learned() {
+    let told = |location: &str| {
+        response(200, &[], &format!("<LocationConstraint>{location}</LocationConstraint>"))
+    };
+    for (location, region) in
+        [(told("EU"), "eu-west-1"), (told("EU"), "EU"), (response(403, &[], ""), "ap-south-1")]
+    {
+        let here = versioned(1);
+        here.connect_to(move |errand| {
+            let signature = errand.headers["authorization"].to_str().unwrap();
+            Some(match errand.to.query() {
+                Some("location=") => location.clone(),
+                _ if signature.contains(&format!("/{region}/s3/")) => {
+                    response(200, &[], std::str::from_utf8(ENABLED).unwrap())
+                }
+                _ if region == "eu-west-1" => response(400, &[], ""),
+                _ => response(400, &[("x-amz-bucket-region", region)], ""),
+            })
+        });
+        set_target(&here, 1, &Value::Null);
+        let listed = ask(&here, ROOT, "GET", "list-remote-targets?bucket=bucket").document;
+        assert_eq!(listed[0]["region"], region);
+    }
 }
