@@ -97,7 +97,7 @@ use crate::console::Site;
 use crate::events::Listeners;
 use crate::identity::Identities;
 use crate::object::Store;
-use crate::outgoing::{Dialer, Runner};
+use crate::outgoing::{self, Dialer, Service, Transport};
 use crate::proxies::TrustedProxies;
 use crate::settings::{self, Adjustable, Basis};
 use crate::sign_in::{ldap, openid};
@@ -171,7 +171,7 @@ pub struct Node {
     pub admin: Box<dyn Fn(admin::Question) -> admin::Answer>,
     pub look: Look,
     /// Runs what is asked of others.
-    pub errands: Runner,
+    pub errands: Rc<dyn Transport>,
     /// Leads to those of them that do not speak HTTP.
     pub lines: Dialer,
 }
@@ -190,8 +190,7 @@ struct Inner<M: Mailbox, R: Runtime> {
     /// Of the tokens of providers.
     verifier: openid::Verifier<R>,
     directories: ldap::Client<R>,
-    errands: Runner,
-    lines: Dialer,
+    errands: Rc<dyn Transport>,
     policies: auth::Policies,
     scheme: &'static str,
     public_url: PublicUrl,
@@ -244,7 +243,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         store.wrap_with(wrapping.clone());
         let identities =
             Identities::new(store.clone(), &root, declared, wrapping, Arc::clone(&basis));
-        let verifier = openid::Verifier::new(runtime.clone(), Rc::clone(&node.errands));
+        let providers = outgoing::client(&runtime, &node.errands, Service::IdentityProvider);
+        let verifier = openid::Verifier::new(runtime.clone(), providers);
         let onlookers = Rc::new(Onlookers::new(node.part.node.clone()));
         let webhooks = |part| Webhooks::new(runtime.clone(), Rc::clone(&node.errands), part);
         let audits = webhooks(node.part.clone());
@@ -254,9 +254,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             settings: settings::Settings::new(store.clone(), identities.clone(), basis),
             identities,
             verifier,
-            directories: ldap::Client::new(runtime.clone(), Rc::clone(&node.lines)),
+            directories: ldap::Client::new(runtime.clone(), node.lines),
             errands: node.errands,
-            lines: node.lines,
             store,
             runtime,
             gate,

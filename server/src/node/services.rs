@@ -130,7 +130,7 @@ pub(super) fn serve_s3(
         metrics,
         admin: Box::new(admin),
         look: Rc::new(look),
-        errands: errands::runner(runtime, config.authorities.clone()),
+        errands: errands::transport(runtime, config.authorities.clone()),
         lines: lines::dialer(config.authorities.clone()),
     };
     let server = s3::Server::new(store.clone(), runtime.clone(), config.settings.clone(), node);

@@ -49,12 +49,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Whether each is online, by name. One to which nothing was sent of late may have gone unnoticed.
     async fn webhooks(&self) -> BTreeMap<String, bool> {
         self.inner.settings.await_first_look().await;
-        let (runtime, lines) = (&self.inner.runtime, &self.inner.lines);
+        let (runtime, transport) = (&self.inner.runtime, &*self.inner.errands);
         let endpoints = self.inner.endpoints.borrow().clone();
         let looks = endpoints.into_iter().map(async |(name, origin)| {
             let is_online = match origin.parse() {
                 Ok(origin) if webhook::is_online(&name) => {
-                    webhook::reach(runtime, lines, &origin, PATIENCE).await.is_ok()
+                    webhook::reach(runtime, transport, &origin, PATIENCE).await.is_ok()
                 }
                 _ => false,
             };

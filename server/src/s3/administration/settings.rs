@@ -24,8 +24,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         secret: &Secret,
     ) -> Result<Answer<M, R>, Failure> {
         let parameters = &parameters(query);
-        let (targets, lines) = (&self.inner.events.targets, &self.inner.lines);
-        let try_out = async |target: &_| targets.try_out(lines, target).await;
+        let targets = &self.inner.events.targets;
+        let try_out = async |target: &_| targets.try_out(target).await;
         let told = call.run(&self.inner.settings, parameters, body, try_out).await?;
         let mut answer = self.told(call.answers(), told.into(), secret).await?;
         if call.applies_at_once() {

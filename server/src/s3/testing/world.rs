@@ -1,7 +1,6 @@
 //! A whole server over simulated drives, and a client that talks HTTP to it.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,7 +12,6 @@ use basalt_engine::units::DriveIndex;
 use basalt_net::wire::message::{Told, Topic};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use http::HeaderMap;
@@ -24,7 +22,8 @@ use crate::environment::Environment;
 use crate::events::Listeners;
 use crate::object::testing::{DRIVES, TestMailbox, TestStore};
 use crate::object::{Algorithm, Hasher, Store};
-use crate::outgoing::{self, Destination, Errand, Line, Unanswered};
+use crate::outgoing::testing::Mock;
+use crate::outgoing::{self, Destination, Errand};
 use crate::s3::{
     Counts, Credentials, Domains, Health, HealthAnswer, Metrics, Node, Origins, Patience,
     PublicUrl, Server, Settings, Spool, Throttle,
@@ -150,35 +149,11 @@ impl World {
         let others: Rc<RefCell<Box<Others>>> =
             Rc::new(RefCell::new(Box::new(|_| std::future::ready(None).boxed_local())));
         let asked = Rc::clone(&others);
-        let errands = Rc::new(move |mut errand: Errand| {
-            let asked = Rc::clone(&asked);
-            let answer = async move {
-                if let Some(flow) = errand.flow.take() {
-                    let mut body = Vec::new();
-                    while let Some(Ok(piece)) =
-                        std::future::poll_fn(|task| flow.poll_piece(task)).await
-                    {
-                        body.extend_from_slice(&piece);
-                    }
-                    errand.body = body.into();
-                }
-                let answer = asked.borrow()(&errand);
-                answer.await.ok_or_else(|| {
-                    let (to, reason) = (errand.to.to_string(), "nobody is there".to_owned());
-                    Unanswered { to, reason }
-                })
-            };
-            answer.boxed_local()
-        });
+        let errands = Mock::transport(move |errand| asked.borrow()(errand));
         let directory = TestDirectory::default();
         let dialing = directory.clone();
-        let lines = Rc::new(move |to: Destination| {
-            let line = match to.host.as_str() {
-                "hook.example" => Ok(Box::new(Mute) as Box<dyn Line>),
-                _ => dialing.connect(&to),
-            };
-            std::future::ready(line).boxed_local()
-        });
+        let lines =
+            Rc::new(move |to: Destination| std::future::ready(dialing.connect(&to)).boxed_local());
         let onlookers: Rc<OnceCell<(Rc<Onlookers>, Rc<Listeners>)>> = Rc::default();
         let (there, clock) = (Rc::clone(&onlookers), runtime.clone());
         let look = move |topic, after: Vec<u64>| {
@@ -431,23 +406,6 @@ impl World {
         self.recover();
         pipe.close();
         answer
-    }
-}
-
-/// A connection that is taken, and no more.
-struct Mute;
-
-impl Line for Mute {
-    fn send<'a>(&'a mut self, _: &'a [u8]) -> LocalBoxFuture<'a, io::Result<()>> {
-        panic!("nothing is sent")
-    }
-
-    fn receive(&mut self) -> LocalBoxFuture<'_, io::Result<Bytes>> {
-        panic!("nothing is awaited")
-    }
-
-    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>> {
-        panic!("it stays plain")
     }
 }
 
