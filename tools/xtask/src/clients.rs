@@ -209,6 +209,7 @@ fn against_own(subjects: &[Subject], options: &Options, table: &mut Table) -> Re
         table.column(&name);
         let folder = scratch()?;
         let mut launch = Launch::new(&program, &folder.path().join("data"), layout)?;
+        launch.environment.push(("MINIO_KMS_SECRET_KEY", mc::nodes::KMS_SECRET_KEY.to_owned()));
         if scheme == Scheme::Https {
             launch = launch.secured()?;
         }

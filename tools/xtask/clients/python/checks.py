@@ -41,6 +41,12 @@ def file_system():
         client_kwargs={"endpoint_url": ENDPOINT, "region_name": REGION, "verify": AUTHORITY})
 
 
+def aws_client(service, **credentials):
+    """botocore's client of a service of the store; with the credentials of the environment unless others are given."""
+    import botocore.session
+    return botocore.session.get_session().create_client(service, REGION, endpoint_url=ENDPOINT, **credentials)
+
+
 def run(*checks):
     for check in checks:
         name = check.__name__.replace("_", " ")

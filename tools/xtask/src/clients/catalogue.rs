@@ -69,8 +69,10 @@ const OPENLDAP: Origin = Origin::Beside {
     package: "slapd",
     client: &script("aws", "minio", "use_directory.py"),
 };
+const SPARK: Origin =
+    Origin::Maven { project: "s3a", client: &script("spark", "pyspark", "use_spark.py") };
 
-static CLIENTS: [Client; 23] = [
+static CLIENTS: [Client; 24] = [
     command("aws", true, python_command("awscli", "aws"), aws::run),
     library("boto3", true, script("aws", "boto3", "use_boto3.py")),
     library("minio-py", true, script("aws", "minio", "use_minio.py")),
@@ -92,8 +94,9 @@ static CLIENTS: [Client; 23] = [
     library("polars", false, script("tables", "polars", "use_polars.py")),
     library("duckdb", false, script("tables", "duckdb", "use_duckdb.py")),
     library("deltalake", false, script("tables", "deltalake", "use_deltalake.py")),
-    library("pyiceberg", false, script("tables", "pyiceberg", "use_pyiceberg.py")),
+    library("pyiceberg", true, script("tables", "pyiceberg", "use_pyiceberg.py")),
     library("zarr", false, script("tables", "zarr", "use_zarr.py")),
+    library("spark", false, SPARK),
 ];
 
 /// Those of the form that was asked for, or those named.

@@ -15,6 +15,8 @@ use anyhow::{Context, Result, ensure};
 use crate::command;
 
 const LIMIT: Duration = Duration::from_secs(1800);
+const COPY_DEPENDENCIES: &str =
+    "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 
 pub(crate) enum Origin {
     Python(Python),
@@ -23,6 +25,11 @@ pub(crate) enum Origin {
     Beside {
         program: &'static str,
         package: &'static str,
+        client: &'static Origin,
+    },
+    /// A client that runs on Java, and finds the dependencies of a Maven `project` in the folder `maven-PROJECT`.
+    Maven {
+        project: &'static str,
         client: &'static Origin,
     },
     /// A program of ours in Go that uses `package`; it is told which `part` of it to run.
@@ -106,6 +113,7 @@ impl Origin {
             Self::Beside { program, package, .. } => Ok(Installed::Absent(format!(
                 "there is no {program}: install the package {package}"
             ))),
+            Self::Maven { project, client } => install_maven(&folder, project, client),
             Self::Go(go) => go.install(&folder),
             Self::GoLibrary { package, part } => install_go_library(&folder, package, part),
             Self::Node { package, script } => install_node(&folder, package, script),
@@ -229,6 +237,22 @@ fn install_node(folder: &Path, package: &str, script: &str) -> Result<Installed>
     let manifest: serde_json::Value = serde_json::from_str(&manifest)?;
     let version = manifest["dependencies"][package].as_str().context("package.json")?.to_owned();
     Ok(Installed::Ready(Program { path: node, arguments: vec![copy.into_os_string()], version }))
+}
+
+fn install_maven(folder: &Path, project: &str, client: &Origin) -> Result<Installed> {
+    let (Some(_), Some(mvn)) = (command::find_program("java"), command::find_program("mvn")) else {
+        return Ok(Installed::Absent("it needs java and mvn on PATH".to_owned()));
+    };
+    let pom = sources().join(format!("maven/{project}.xml"));
+    let place = folder.join(format!("maven-{project}"));
+    once(&place, &fs::read_to_string(&pom)?, || {
+        let mut copy = Command::new(mvn);
+        copy.args(["--batch-mode", "--quiet", "--file"]).arg(&pom);
+        copy.args([COPY_DEPENDENCIES, "-DincludeScope=runtime"]);
+        copy.arg(format!("-DoutputDirectory={}", place.display()));
+        command::output(&mut copy, LIMIT).map(|_| ())
+    })?;
+    client.install()
 }
 
 fn install_cargo(folder: &Path, package: &str) -> Result<Installed> {
