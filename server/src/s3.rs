@@ -339,8 +339,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         join(self.inner.audits.settle(), self.inner.events.targets.settle()).await;
     }
 
-    pub(crate) fn is_trusted_proxy(&self, _address: std::net::IpAddr) -> bool {
-        false
+    pub(crate) fn is_trusted_proxy(&self, address: std::net::IpAddr) -> bool {
+        self.inner.trusted_proxies.contains(address)
     }
 
     fn store(&self) -> &Store<M, R> {
