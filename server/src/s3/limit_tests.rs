@@ -49,8 +49,8 @@ pub(super) fn check(what: &str, max: usize, accepted: u16, ask: impl Fn(usize) -
 
 /// As [`check`], of an admin call.
 #[track_caller]
-pub(super) fn check_call(what: &str, max: usize, call: impl Fn(usize) -> Told) {
-    check(what, max, 200, |size| {
+pub(super) fn check_call(what: &str, max: usize, accepted: u16, call: impl Fn(usize) -> Told) {
+    check(what, max, accepted, |size| {
         let Told { status, document } = call(size);
         Response { status, headers: HeaderMap::new(), body: document.to_string().into_bytes() }
     });
@@ -94,7 +94,7 @@ fn request_heads() {
         world.ask("GET", &format!("/bucket?x={}", letters(bytes - "/bucketx=".len())), &[], b"")
     });
     check("query parameters", 64, 403, |count| {
-        let parameters: Vec<String> = (0..count).map(|number| format!("p{number}=")).collect();
+        let parameters: Vec<String> = (0..count).map(|number| format!("p{number}=v")).collect();
         world.ask_unsigned("GET", &format!("/bucket?{}", parameters.join("&")), &[], b"")
     });
     check("life of a presigned URL", 604_800, 200, |seconds| {
@@ -202,9 +202,10 @@ fn tags() {
     check("tags of a bucket", 50, 204, |count| put("/bucket?tagging", repeated(count, numbered)));
     check("tag key", 128, 200, |count| put(object, tag(&"é".repeat(count), "")));
     check("tag value", 256, 200, |count| put(object, tag("k", &"é".repeat(count))));
-    check("all tags of an object", 5 << 10, 200, |bytes| {
-        let full = repeated(9, |n| tag(&n.to_string(), &"é".repeat(256)));
-        put(object, full + &tag(&letters(bytes - 9 * 513 - 500), &"é".repeat(250)))
+    check("tags and metadata of an object together", 13_648, 200, |bytes| {
+        let wide = |count| "𝐀".repeat(count);
+        let full = repeated(9, |n| tag(&format!("{n}{}", wide(100)), &wide(256)));
+        put(object, full + &tag(&letters(bytes - 9 * (401 + 1024) - 680 - 10 * 8), &wide(170)))
     });
 }
 
@@ -351,6 +352,6 @@ fn admin_calls() {
             &json!({ member: letters(length) }),
         )
     };
-    check_call("name of an access key", 32, |length| add_key("name", length));
-    check_call("description of an access key", 256, |length| add_key("description", length));
+    check_call("name of an access key", 32, 200, |length| add_key("name", length));
+    check_call("description of an access key", 256, 200, |length| add_key("description", length));
 }

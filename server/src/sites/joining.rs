@@ -117,8 +117,9 @@ mod tests {
     #[test]
     fn up_to_sixteen_sites_are_joined() {
         let site = |number: usize| {
-            let address = Address { name: format!("site{number}"), ..Address::default() };
-            (address, Introduction { deployment: number.to_string(), ..Introduction::default() })
+            let (name, deployment) = (format!("site{number}"), number.to_string());
+            let (endpoint, introduction) = (format!("{name}:9000"), Introduction::default());
+            (Address { name, deployment, endpoint, ..Address::default() }, introduction)
         };
         let join = |count| {
             let all: Vec<_> = (0..count).map(site).collect();

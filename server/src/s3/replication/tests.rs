@@ -232,7 +232,7 @@ fn rules_and_targets_have_limits() {
         set_target(here, 1, &json!({ "targetbucket": bucket }))
     };
     (2..16).for_each(|number| add_target(number).is_done());
-    check_call("replication targets of a bucket", 16, add_target);
+    check_call("replication targets of a bucket", 16, 200, add_target);
 }
 
 #[test]

@@ -95,8 +95,10 @@ fn pass(world: &World) {
 #[test]
 fn names_and_prefixes_of_tiers_have_limits() {
     use crate::s3::limit_tests::check_call;
-    check_call("name of a tier", 64, |bytes| add(&with_other().0, ("Name", &"A".repeat(bytes))));
-    check_call("prefix of a tier", 512, |bytes| {
+    check_call("name of a tier", 64, 204, |bytes| {
+        add(&with_other().0, ("Name", &"A".repeat(bytes)))
+    });
+    check_call("prefix of a tier", 512, 204, |bytes| {
         add(&with_other().0, ("Prefix", &("a".repeat(bytes - 1) + "/")))
     });
 }
