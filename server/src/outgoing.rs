@@ -28,7 +28,7 @@ pub use pool::Pool;
 pub use proxy::{Proxies, Proxy};
 pub use redirect::Scope;
 pub use retry::{Retries, is_transient, retry_after};
-pub use url::{Origin, host_and_port, redacted};
+pub use url::{Origin, host_and_port, masked, redacted};
 
 /// One request.
 #[derive(Clone, Debug)]

@@ -63,6 +63,11 @@ pub fn redacted(url: &Uri) -> String {
     format!("{}://{}{}", url.scheme_str().unwrap_or_default(), host_and_port(url), url.path())
 }
 
+/// For a message about text that is not a valid URL. It cannot be split reliably, so all that may be userinfo is hidden.
+pub fn masked(text: &str) -> String {
+    text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, rest)| format!("…@{rest}"))
+}
+
 pub(super) fn without_userinfo(url: &Uri) -> Uri {
     let mut parts = url.clone().into_parts();
     parts.authority = host_and_port(url).parse().ok().or(parts.authority);

@@ -10,7 +10,7 @@ use crate::config::parse_duration;
 use crate::environment::{Environment, Variable};
 use crate::events;
 use crate::identity::Secret;
-use crate::outgoing::{host_and_port, redacted};
+use crate::outgoing::{host_and_port, masked, redacted};
 use crate::refusal::Refusal;
 use crate::settings::{Section, Stored, subsystem};
 
@@ -155,12 +155,7 @@ fn address(variable: &Variable<'_>) -> Result<Uri, Refusal> {
         is_web && address.host().is_some_and(|host| !host.is_empty())
     });
     address.ok_or_else(|| {
-        // An invalid URL cannot be split reliably, so all that may be userinfo is hidden.
-        let value = match variable.value.rsplit_once('@') {
-            Some((_, rest)) => &format!("…@{rest}"),
-            None => variable.value,
-        };
-        let variable = &Variable { name: variable.name.clone(), value };
+        let variable = &Variable { name: variable.name.clone(), value: &masked(variable.value) };
         refuse(variable, "it is no address", "write it whole: https://logs.example.com/audit")
     })
 }
