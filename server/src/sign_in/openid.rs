@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 use super::{Error, Guest, Said, Source, is_on, misconfigured};
 use crate::environment::Environment;
 use crate::identity::Secret;
-use crate::outgoing::Runner;
+use crate::outgoing::{Runner, masked};
 use crate::policy::{Key, Kind};
 use crate::refusal::Refusal;
 use crate::settings::{Section, Stored, subsystem};
@@ -120,7 +120,7 @@ impl Provider {
         let is_url = |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https"));
         let config_url = parsed.filter(is_url).ok_or_else(|| {
             let remedy = "write https://…/.well-known/openid-configuration";
-            wrong(format!("the config_url {config_url} is no URL"), remedy)
+            wrong(format!("the config_url {} is no URL", masked(&config_url)), remedy)
         })?;
         let client_id = client_id.ok_or_else(|| missing("client_id"))?;
         let claim = get("claim_name");

@@ -21,7 +21,7 @@ use serde_json::Value;
 use super::key::Key;
 use super::tenant;
 use super::token::Claims;
-use crate::outgoing::{Errand, Runner};
+use crate::outgoing::{Errand, Runner, redacted};
 
 /// Keys are refreshed at this age, so that a key which the provider has withdrawn stops working.
 const GOOD_FOR: Duration = Duration::from_secs(15 * 60);
@@ -156,7 +156,8 @@ impl<R: Runtime> Issuers<R> {
             (StatusCode::OK, None) => Ok(Some(told)),
             (_, Some("invalid_grant" | "invalid_request")) => Ok(None),
             (status, _) => Err(format!(
-                "{at}: it answers {status} to a code; check client_id and client_secret"
+                "{}: it answers {status} to a code; check client_id and client_secret",
+                redacted(&at)
             )),
         }
     }
@@ -201,12 +202,13 @@ async fn refresh<R: Runtime>(
 
 async fn fetch(runner: Runner, at: Uri) -> Answer {
     let described = document(&runner, at.clone(), None).await?;
+    let shown = redacted(&at);
     let text = |name: &str| described.get(name).and_then(Value::as_str);
     let name = text("issuer").filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| format!("{at}: the document names no issuer"))?.to_owned();
+    let name = name.ok_or_else(|| format!("{shown}: the document names no issuer"))?.to_owned();
     let named = |name: &str| text(name).map(|text| address(name, text, &at)).transpose();
     let needed =
-        |name: &str| named(name)?.ok_or_else(|| format!("{at}: the document has no {name}"));
+        |name: &str| named(name)?.ok_or_else(|| format!("{shown}: the document has no {name}"));
     let keys = needed("jwks_uri")?;
     let userinfo = named("userinfo_endpoint")?;
     let set = document(&runner, keys.clone(), None).await?;
@@ -237,7 +239,8 @@ fn address(name: &str, text: &str, by: &Uri) -> Result<Uri, String> {
         Some(scheme) => *scheme == Scheme::HTTP && by.scheme() == Some(&Scheme::HTTP),
         None => false,
     };
-    let wrong = || format!("{by}: its {name} is no address that can be trusted: {text}");
+    let wrong =
+        || format!("{}: its {name} is no address that can be trusted: {text}", redacted(by));
     parsed.filter(is_good).ok_or_else(wrong)
 }
 
@@ -258,8 +261,32 @@ fn errand(at: &Uri, authorization: Option<HeaderValue>) -> Errand {
 
 async fn document(runner: &Runner, at: Uri, bearer: Option<HeaderValue>) -> Result<Value, String> {
     let answer = runner(errand(&at, bearer)).await.map_err(|error| error.to_string())?;
+    let at = redacted(&at);
     if answer.status != StatusCode::OK {
         return Err(format!("{at}: it answers {}", answer.status));
     }
     serde_json::from_slice(&answer.body).map_err(|error| format!("{at}: it is no JSON: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outgoing::testing::response;
+
+    #[test]
+    fn errors_do_not_show_the_password_of_the_url() {
+        for (status, body) in [
+            (404, ""),
+            (200, "no JSON"),
+            (200, "{}"),
+            (200, r#"{"issuer": "a"}"#),
+            (200, r#"{"issuer": "a", "jwks_uri": "http://idp.test/keys"}"#),
+        ] {
+            let runner: Runner =
+                Rc::new(move |_| async move { Ok(response(status, &[], body)) }.boxed_local());
+            let at = Uri::from_static("https://user:secret@idp.test/a");
+            let error = fetch(runner, at).now_or_never().expect("ready").expect_err("no keys");
+            assert!(error.starts_with("https://idp.test/a: "), "{error}");
+        }
+    }
 }
