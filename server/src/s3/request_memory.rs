@@ -220,10 +220,10 @@ impl Pool {
             if grant.is_canceled() {
                 continue;
             }
-            let is_its_turn = !is_full
-                && !delayed_clients.contains(&claim.client)
-                && !(claim.is_oversized() && self.oversized > 0);
-            if is_its_turn {
+            let has_to_wait = is_full
+                || delayed_clients.contains(&claim.client)
+                || (claim.is_oversized() && self.oversized > 0);
+            if !has_to_wait {
                 if self.used_by(claim.client) + claim.counted > self.share {
                     delayed_clients.push(claim.client);
                 } else if self.used + claim.counted > self.capacity {
