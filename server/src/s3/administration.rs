@@ -61,7 +61,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         let target = &signed.target;
         let mut administrator = self.administrator(&signed).await?;
-        watch.authenticated();
+        watch.authenticated(&administrator.signer().user);
         if let Some(traced) = body.flight.traced() {
             traced.is_signed_by(Some(administrator.signer()));
         }

@@ -27,7 +27,6 @@ use super::request_memory::Account;
 use super::tally::Tally;
 use super::watch::{Verdict, Watch};
 use super::{Console, Patience, Server};
-use crate::client_address::ClientAddress;
 
 /// What is longer is not read to its end, and refused without S3's words. S3's own limits, which
 /// are lower, are the service's.
@@ -65,13 +64,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     fn watch_connection(&self, peer: IpAddr) -> Rc<Watch<R>> {
-        let memory = self.inner.request_memory.account(self.limited_client(peer));
+        let memory = self.inner.request_memory.account(peer);
         Rc::new(Watch::new(self.inner.runtime.clone(), self.inner.patience).with_memory(memory))
-    }
-
-    /// The address that limits for one client go by. A trusted proxy has none: it stands for many clients.
-    pub(super) fn limited_client(&self, peer: IpAddr) -> Option<ClientAddress> {
-        (!self.is_trusted_proxy(peer)).then(|| ClientAddress::of(peer))
     }
 
     /// As [`Self::serve_connection`], on the port of the console.

@@ -100,15 +100,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         watch: &Rc<Watch<R>>,
     ) -> Reply {
         let (head, mut body) = request.into_parts();
-        if let Some(memory) = watch.memory() {
-            memory.release();
-        }
+        let arrival = self.arrival(&head, peer);
+        watch.comes_from(arrival.peer);
         let work = async {
             let visit = Visit {
                 server: self.clone(),
                 console: Rc::clone(console),
                 query: Target::parse("/", head.uri.query())?.query,
-                arrival: self.arrival(&head, peer),
+                arrival,
                 head,
                 watch: Rc::clone(watch),
             };
@@ -174,7 +173,6 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
             _ => {}
         }
         let Some(visitor) = self.visitor(&page).await? else { return Ok(reply::no_session()) };
-        self.watch.authenticated();
         match asked {
             ("GET" | "HEAD" | "PUT" | "POST" | "DELETE", "relay") => {
                 self.relay(&visitor, body).await

@@ -77,7 +77,7 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
     /// As [`Self::hold`], of a body that is too long for that.
     pub(super) async fn spool<R: Runtime>(
         &mut self,
-        (spool, client): (&Spool, Option<ClientAddress>),
+        (spool, client): (&Spool, ClientAddress),
         runtime: &R,
         watch: &Watch<R>,
     ) -> Result<String, Failure> {

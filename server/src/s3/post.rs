@@ -68,7 +68,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             self.inner.gate.authenticate_form(&form, claimant.as_ref())?;
         let is_anonymous = authenticated.is_anonymous();
         if !is_anonymous {
-            watch.authenticated();
+            watch.authenticated(authenticated.user().unwrap_or(self.inner.identities.root()));
         }
         if let Some(traced) = flight.traced() {
             traced.is_signed_by(self.signer(access_key_of_form(&form), &authenticated));

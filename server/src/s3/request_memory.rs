@@ -1,17 +1,19 @@
 //! Accounts for the memory that requests hold on one core: documents, forms, listings, tarballs and unsent responses.
 //! Object data on its way to or from the drives has a budget of its own in the store.
 //!
-//! There are two pools, so that requests that are not authenticated cannot take the memory of those that are. One client
-//! address gets only a share of a pool. A request reserves before it allocates, and waits if it has to.
+//! There are two pools, so that requests that are not authenticated cannot take the memory of those that are. One user, or
+//! one anonymous client address, gets only a share of a pool. A request reserves before it allocates, and waits if it has to.
 //!
 //! Invariant: reservations exceed a pool by at most one oversized request, that is, one that needs more than a share.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ahash::RandomState;
 use basalt_engine::seam::Clock;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
@@ -41,30 +43,47 @@ impl RequestMemory {
         }
     }
 
-    /// The account of one connection. `client` is `None` for a trusted proxy, which stands for many clients.
-    pub(super) fn account(&self, client: Option<ClientAddress>) -> Account {
-        Account { pools: self.clone(), client, is_authenticated: false.into(), held: None.into() }
+    /// The account of a connection from `peer`.
+    pub(super) fn account(&self, peer: IpAddr) -> Account {
+        Account { pools: self.clone(), client: Client::at(peer).into(), held: None.into() }
+    }
+}
+
+/// Who gets a share of a pool.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Client {
+    Anonymous(ClientAddress),
+    /// By a hash of the name. All access keys and addresses of a user count together.
+    User(u64),
+}
+
+impl Client {
+    fn at(address: IpAddr) -> Self {
+        Self::Anonymous(ClientAddress::of(address))
     }
 }
 
 /// What the current request of a connection holds.
 pub(super) struct Account {
     pools: RequestMemory,
-    client: Option<ClientAddress>,
-    is_authenticated: Cell<bool>,
+    client: Cell<Client>,
     held: RefCell<Option<Reservation>>,
 }
 
 impl Account {
-    /// Frees what the previous request held. The next request starts out anonymous.
-    pub(super) fn release(&self) {
-        self.held.take();
-        self.is_authenticated.set(false);
+    /// A request begins, and is anonymous so far. Behind a proxy, each request of a connection may have another address.
+    pub(super) fn begin(&self, from: IpAddr) {
+        self.release();
+        self.client.set(Client::at(from));
     }
 
-    /// The request's signature is valid: what it holds moves to the pool of authenticated requests.
-    pub(super) fn authenticate(&self) {
-        self.is_authenticated.set(true);
+    pub(super) fn release(&self) {
+        self.held.take();
+    }
+
+    /// The request's signature is valid: what it holds moves to the share of `user`.
+    pub(super) fn authenticate(&self, user: &str) {
+        self.client.set(Client::User(RandomState::with_seeds(1, 2, 3, 4).hash_one(user)));
         if let Some(held) = self.held.take() {
             self.charge(held.claim.bytes);
         }
@@ -85,7 +104,7 @@ impl Account {
 
     async fn wait_for(&self, bytes: u64, clock: &impl Clock) -> Option<Reservation> {
         let pool = self.pool();
-        let claim = pool.borrow().claim(self.client, bytes);
+        let claim = pool.borrow().claim(self.client.get(), bytes);
         let (grant, mut granted) = oneshot::channel();
         pool.borrow_mut().waiting.push((claim, grant));
         Reservation::grant_waiting(pool);
@@ -108,7 +127,7 @@ impl Account {
         if bytes <= UNRESERVED_BYTES {
             return Ok(());
         }
-        if may_fail && !was_reserved && self.pool().borrow().is_overdrawn(self.client) {
+        if may_fail && !was_reserved && self.pool().borrow().is_overdrawn(self.client.get()) {
             return Err(self.exhausted());
         }
         self.charge(bytes);
@@ -120,27 +139,32 @@ impl Account {
         self.held.borrow().as_ref().is_some_and(|held| {
             let pool = held.pool.borrow();
             pool.waiting.iter().any(|(_, grant)| !grant.is_canceled())
-                || pool.is_overdrawn(self.client)
+                || pool.is_overdrawn(self.client.get())
         })
     }
 
     /// Counts memory that is allocated already.
     fn charge(&self, bytes: u64) {
         let pool = Rc::clone(self.pool());
-        let claim = pool.borrow().claim(self.client, bytes);
+        let claim = pool.borrow().claim(self.client.get(), bytes);
         pool.borrow_mut().take(claim);
         self.held.replace(Some(Reservation { pool, claim }));
     }
 
     fn pool(&self) -> &Rc<RefCell<Pool>> {
-        if self.is_authenticated.get() { &self.pools.authenticated } else { &self.pools.anonymous }
+        match self.client.get() {
+            Client::User(_) => &self.pools.authenticated,
+            Client::Anonymous(_) => &self.pools.anonymous,
+        }
     }
 
     fn exhausted(&self) -> Failure {
-        let kind = if self.is_authenticated.get() { "" } else { "unauthenticated " };
+        let what = match self.client.get() {
+            Client::User(_) => "requests, or this user's share of it",
+            Client::Anonymous(_) => "unauthenticated requests, or this address's share of it",
+        };
         let text = format!(
-            "The node's memory for {kind}requests, or this client's share of it, is in use. Send fewer \
-             requests at a time, or raise BASALT_MEMORY."
+            "The node's memory for {what}, is in use. Send fewer requests at a time, or raise BASALT_MEMORY."
         );
         Failure::new(Code::SlowDown, text)
     }
@@ -170,7 +194,7 @@ impl Drop for Reservation {
 
 #[derive(Clone, Copy)]
 struct Claim {
-    client: Option<ClientAddress>,
+    client: Client,
     bytes: u64,
     /// What the pool counts: `bytes`, but at most one share.
     counted: u64,
@@ -188,7 +212,7 @@ struct Pool {
     capacity: u64,
     share: u64,
     used: u64,
-    used_by: BTreeMap<ClientAddress, u64>,
+    used_by: BTreeMap<Client, u64>,
     oversized: usize,
     /// Oldest first.
     waiting: Vec<Waiter>,
@@ -200,15 +224,15 @@ impl Pool {
         Self { capacity, share, used: 0, used_by, oversized: 0, waiting }
     }
 
-    fn claim(&self, client: Option<ClientAddress>, bytes: u64) -> Claim {
+    fn claim(&self, client: Client, bytes: u64) -> Claim {
         Claim { client, bytes, counted: bytes.min(self.share) }
     }
 
-    fn used_by(&self, client: Option<ClientAddress>) -> u64 {
-        client.and_then(|client| self.used_by.get(&client)).copied().unwrap_or(0)
+    fn used_by(&self, client: Client) -> u64 {
+        self.used_by.get(&client).copied().unwrap_or(0)
     }
 
-    fn is_overdrawn(&self, client: Option<ClientAddress>) -> bool {
+    fn is_overdrawn(&self, client: Client) -> bool {
         self.used > self.capacity || self.used_by(client) > self.share
     }
 
@@ -242,18 +266,15 @@ impl Pool {
     fn take(&mut self, claim: Claim) {
         self.used += claim.counted;
         self.oversized += usize::from(claim.is_oversized());
-        if let Some(client) = claim.client {
-            *self.used_by.entry(client).or_default() += claim.counted;
-        }
+        *self.used_by.entry(claim.client).or_default() += claim.counted;
     }
 
     fn give_back(&mut self, claim: Claim) {
         self.used -= claim.counted;
         self.oversized -= usize::from(claim.is_oversized());
-        let Some(client) = claim.client else { return };
         match self.used_by(claim.client) - claim.counted {
-            0 => self.used_by.remove(&client),
-            rest => self.used_by.insert(client, rest),
+            0 => self.used_by.remove(&claim.client),
+            rest => self.used_by.insert(claim.client, rest),
         };
     }
 }

@@ -30,6 +30,7 @@ use super::target::Target;
 use super::token_service::browser::Step;
 use super::watch::Watch;
 use super::{Server, attributes, auth, console, date, listing, origins, token_service};
+use crate::client_address::ClientAddress;
 use crate::trace::secrets;
 
 /// S3's limit for names and values of headers together, in bytes.
@@ -45,9 +46,6 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         watch: &Rc<Watch<R>>,
     ) -> Answer<M, R> {
         let (mut parts, body) = request.into_parts();
-        if let Some(memory) = watch.memory() {
-            memory.release();
-        }
         // Audits, the region and origins go by what is stored.
         if self.inner.settings.are_unread() && Question::of(&parts.method, &parts.uri).is_none() {
             Box::pin(self.inner.settings.await_start()).await;
@@ -59,6 +57,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.inner.tally.received(head_bytes);
         let addressed = settle_host(parts.version, &parts.uri, &mut parts.headers);
         let arrival = self.arrival(&parts, peer);
+        watch.comes_from(arrival.peer);
         let traced = self.trace(&parts, head_bytes, arrival.peer, &request_id);
         let flight = Flight::new(&self.inner.tally, traced);
         let (method, uri) = (parts.method, parts.uri);
@@ -237,7 +236,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let mut authenticated = self.inner.gate.authenticate(&head, arrival.now_ms)?;
         let is_anonymous = authenticated.is_anonymous();
         if !is_anonymous {
-            watch.authenticated();
+            watch.authenticated(authenticated.user().unwrap_or(self.inner.identities.root()));
         }
         if let Some(traced) = body.flight.traced() {
             traced.is_signed_by(self.signer(head.access_key(), &authenticated));
@@ -313,7 +312,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let takes_body = matches!(method, "PUT" | "POST");
         match takes_body && self.inner.gate.awaits_hash(&head, arrival.now_ms, is_administration)? {
             true => {
-                let spool = (&self.inner.spool, self.limited_client(arrival.peer));
+                let spool = (&self.inner.spool, ClientAddress::of(arrival.peer));
                 body.spool(spool, &self.inner.runtime, watch).await.map(Some)
             }
             false => Ok(None),

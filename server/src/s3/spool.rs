@@ -38,7 +38,7 @@ struct Shared {
     directory: PathBuf,
     bytes_max: u64,
     /// The client of each body that waits.
-    bodies: Mutex<Vec<Option<ClientAddress>>>,
+    bodies: Mutex<Vec<ClientAddress>>,
     bytes: AtomicU64,
     failures: AtomicU64,
 }
@@ -65,10 +65,9 @@ impl Spool {
         }))
     }
 
-    /// `client` is `None` for a trusted proxy, which may take all places.
     pub(super) async fn begin<R: Runtime>(
         &self,
-        client: Option<ClientAddress>,
+        client: ClientAddress,
         runtime: &R,
     ) -> Result<Spooled<R>, Failure> {
         let room = self.room_for(client).map_err(|error| self.refusal(&error))?;
@@ -79,9 +78,9 @@ impl Spool {
         Ok(Spooled { runtime: runtime.clone(), spool: self.clone(), kept: Some(kept) })
     }
 
-    fn room_for(&self, client: Option<ClientAddress>) -> io::Result<Room> {
+    fn room_for(&self, client: ClientAddress) -> io::Result<Room> {
         let mut bodies = self.bodies();
-        let of_client = bodies.iter().filter(|other| client.is_some() && **other == client).count();
+        let of_client = bodies.iter().filter(|other| **other == client).count();
         if bodies.len() >= BODIES_MAX || of_client >= BODIES_PER_CLIENT_MAX {
             return Err(io::ErrorKind::QuotaExceeded.into());
         }
@@ -89,7 +88,7 @@ impl Spool {
         Ok(Room { spool: self.clone(), client, bytes: 0 })
     }
 
-    fn bodies(&self) -> MutexGuard<'_, Vec<Option<ClientAddress>>> {
+    fn bodies(&self) -> MutexGuard<'_, Vec<ClientAddress>> {
         self.0.bodies.lock().expect("no code panics while it holds the lock")
     }
 
@@ -126,7 +125,7 @@ fn take(taken: &AtomicU64, more: u64, limit: u64) -> io::Result<()> {
 /// What one body has taken; given back when dropped.
 struct Room {
     spool: Spool,
-    client: Option<ClientAddress>,
+    client: ClientAddress,
     bytes: u64,
 }
 

@@ -79,7 +79,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             self.inner.gate.owner_of_token(&head, arrival.now_ms)
         };
         let (owner, payload) = signer().await?;
-        watch.authenticated();
+        watch.authenticated(&owner.name);
         if let Some(traced) = body.flight.traced() {
             let access_key = head.access_key().unwrap_or_default().to_owned();
             traced.is_signed_by(Some(Signer { access_key, user: owner.name.clone() }));

@@ -7,6 +7,7 @@
 //! an answer that is taken in drips. Its bytes wait in memory: who pauses stays until others need that.
 
 use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -134,10 +135,17 @@ impl<R: Runtime> Watch<R> {
         }
     }
 
-    /// The current request has a valid signature.
-    pub(super) fn authenticated(&self) {
+    /// The request that begins counts for this address, until it is authenticated.
+    pub(super) fn comes_from(&self, address: IpAddr) {
         if let Some(memory) = &self.memory {
-            memory.authenticate();
+            memory.begin(address);
+        }
+    }
+
+    /// The current request has a valid signature of `user`.
+    pub(super) fn authenticated(&self, user: &str) {
+        if let Some(memory) = &self.memory {
+            memory.authenticate(user);
         }
     }
 

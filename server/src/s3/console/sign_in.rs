@@ -56,7 +56,11 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         let Some((visitor, user)) = self.verified(page).await? else { return Ok(None) };
         let has_ended = self.is_revoked(&visitor.session).await?
             || self.server.is_signed_out(&user, page, &visitor.session).await?;
-        Ok((!has_ended).then_some(visitor))
+        if has_ended {
+            return Ok(None);
+        }
+        self.watch.authenticated(&user);
+        Ok(Some(visitor))
     }
 
     /// Ends the session on the server and in the browser.

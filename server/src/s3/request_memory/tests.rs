@@ -1,11 +1,9 @@
 //! Requests over HTTP against a node with the smallest memory budget.
 
-use std::net::IpAddr;
-
 use super::*;
 use crate::s3::tarball::tests::tar;
 use crate::s3::testing::world::{World, refused};
-use crate::s3::testing::{Pipe, TestRequest, TestRuntime, run};
+use crate::s3::testing::{CAROL, Pipe, TestRequest, TestRuntime, run};
 
 const BUDGET: u64 = 16 << 20;
 const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
@@ -64,6 +62,22 @@ fn unfinished_anonymous_forms_take_only_their_pool_and_one_address_only_its_shar
     assert!(late.element("Message").contains("BASALT_MEMORY"));
     pipes.iter().for_each(Pipe::close);
     assert_eq!(used(&world), (0, 0));
+}
+
+#[test]
+fn one_user_takes_only_a_share_from_however_many_addresses() {
+    let world = small_world();
+    let request = TestRequest::new("PUT", "/bucket?tagging", "UNSIGNED-PAYLOAD").by(CAROL).sign();
+    let wire = request.wire(&[b' '; 100_000]);
+    let unfinished = |host| {
+        world.peer.set(address(host));
+        let pipe = world.connect();
+        pipe.send(&wire[..wire.len() - 1]);
+        pipe
+    };
+    let _pipes: Vec<Pipe> = (1..=60).map(unfinished).collect();
+    assert_eq!(used(&world), (20 * 300_000, 0), "twenty documents fit into half of the pool");
+    assert_eq!(world.ask("GET", "/bucket", &[], b"").status, 200);
 }
 
 #[test]
@@ -131,8 +145,7 @@ fn anonymous_uploads_take_half_of_requests_max() {
 fn one_oversized_request_is_served_at_a_time_and_delays_no_other() {
     use futures_util::FutureExt;
     let (memory, clock) = (RequestMemory::new(BUDGET), TestRuntime::default());
-    let [first, second, third] =
-        [1, 2, 3].map(|host| memory.account(Some(ClientAddress::of(address(host)))));
+    let [first, second, third] = [1, 2, 3].map(|host| memory.account(address(host)));
     assert_eq!(run(first.reserve(BUDGET, &clock)), Ok(()));
     let mut waiting = pin!(second.reserve(BUDGET, &clock));
     assert_eq!((&mut waiting).now_or_never(), None);
@@ -145,7 +158,7 @@ fn one_oversized_request_is_served_at_a_time_and_delays_no_other() {
 #[test]
 fn reads_are_refused_while_unsent_responses_exceed_the_share() {
     let memory = RequestMemory::new(BUDGET);
-    let accounts = [1, 1, 1, 2].map(|host| memory.account(Some(ClientAddress::of(address(host)))));
+    let accounts = [1, 1, 1, 2].map(|host| memory.account(address(host)));
     let hold = |account: usize, may_fail| accounts[account].hold_response(600 << 10, may_fail);
     assert_eq!([hold(0, true), hold(1, true)], [Ok(()), Ok(())]);
     assert_eq!(hold(2, true).map_err(|failure| failure.code), Err(Code::SlowDown));
