@@ -106,7 +106,9 @@ pub enum Error {
     /// The body ended early, or a check of it failed; nothing became visible.
     #[error("request body: {0}")]
     Body(#[from] SourceError),
-    #[error("too much work in flight; try again")]
+    #[error(
+        "the node has too much work in flight, or its memory for object data is in use; try again"
+    )]
     Busy,
     /// The key's partition went to another set meanwhile; nothing was done.
     #[error("the key is moving to another set; try again")]

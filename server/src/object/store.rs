@@ -70,6 +70,8 @@ pub struct Store<M: Mailbox, R: Runtime> {
     right: Right,
     /// What the request says about encryption for which this clone was made.
     asked: Option<Rc<Asked>>,
+    /// This clone moves object data for an anonymous client.
+    is_anonymous: bool,
 }
 
 impl<M: Mailbox, R: Runtime> Clone for Store<M, R> {
@@ -116,6 +118,9 @@ struct Core<M, R> {
     hashing: Hashing,
     writing: Admission,
     reading: Admission,
+    /// Half of `writing` and of `reading`: a client that stalls holds its room for a minute.
+    anonymous_writing: Admission,
+    anonymous_reading: Admission,
     gathering: Admission,
 }
 
@@ -160,6 +165,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         assert_eq!(deployment.maps.len(), deployment.parity.len());
         let sets = deployment.maps.len();
         let homes = Homes::new(deployment.founded_sets);
+        let [writing, reading] = [(); 2].map(|()| Admission::new(deployment.admitted_bytes_max));
         let core = Core {
             asking: Asking::new(runtime.clone(), mailbox.holdup(), &quorums),
             mailbox,
@@ -191,11 +197,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             taken_over: TakenOver::default(),
             reported: Reported::default(),
             hashing: Hashing::default(),
-            writing: Admission::new(deployment.admitted_bytes_max),
-            reading: Admission::new(deployment.admitted_bytes_max),
+            anonymous_writing: writing.half(),
+            anonymous_reading: reading.half(),
+            writing,
+            reading,
             gathering: Admission::new(deployment.admitted_bytes_max / GATHERED_PART),
         };
-        Self { core: Rc::new(core), right: Right::System, asked: None }
+        Self { core: Rc::new(core), right: Right::System, asked: None, is_anonymous: false }
     }
 
     /// By which it takes steps on keys.
@@ -203,13 +211,18 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.right
     }
     pub(super) fn by_right(&self, right: Right) -> Self {
-        Self { core: self.core.clone(), right, asked: self.asked.clone() }
+        Self { core: self.core.clone(), right, asked: self.asked.clone(), ..*self }
     }
 
     /// For one request: what it writes is encrypted as it has asked, and what it reads is opened with its key.
     #[must_use]
     pub fn under(&self, asked: Option<Asked>) -> Self {
-        Self { core: self.core.clone(), right: self.right, asked: asked.map(Rc::new) }
+        Self { core: self.core.clone(), asked: asked.map(Rc::new), ..*self }
+    }
+    /// For one request: if it `is_anonymous`, its object data cannot take all the memory that signed requests need.
+    #[must_use]
+    pub fn for_client(self, is_anonymous: bool) -> Self {
+        Self { is_anonymous, ..self }
     }
     pub(super) fn asked(&self) -> Option<&Asked> {
         self.asked.as_deref()
@@ -268,11 +281,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
     /// Room for payload on its way to drives.
     pub(super) fn writing(&self) -> &Admission {
-        &self.core.writing
+        if self.is_anonymous { &self.core.anonymous_writing } else { &self.core.writing }
     }
     /// Room for payload on its way from drives.
     pub(super) fn reading(&self) -> &Admission {
-        &self.core.reading
+        if self.is_anonymous { &self.core.anonymous_reading } else { &self.core.reading }
     }
     /// Room for what is gathered before it is known how it will be spread.
     pub(super) fn gathering(&self) -> &Admission {
@@ -280,11 +293,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
     /// Whether somebody cannot read because others hold all of the room for it.
     pub fn lacks_room_to_read(&self) -> bool {
-        self.core.reading.is_waited_for()
+        self.core.reading.is_waited_for() || self.core.anonymous_reading.is_waited_for()
     }
     /// Bytes of payload that this core has in memory.
     pub fn admitted_bytes(&self) -> u64 {
-        let rooms = [self.writing(), self.reading(), self.gathering()];
+        let rooms = [&self.core.writing, &self.core.reading, &self.core.gathering];
         rooms.into_iter().map(Admission::admitted_bytes).sum()
     }
     pub(super) fn part_bytes_min(&self) -> u64 {

@@ -282,6 +282,15 @@ impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
         Ok(())
     }
 
+    /// What [`Self::begin`] will hold in memory, if it takes the rest of the form.
+    pub(super) fn whole_bytes(&self) -> Option<u64> {
+        (self.rest <= WHOLE_BYTES_MAX).then_some(self.rest)
+    }
+
+    pub(super) fn incoming(&mut self) -> &mut B {
+        self.incoming
+    }
+
     pub(super) fn size(&self) -> u64 {
         self.size
     }

@@ -81,7 +81,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         let size = checked_size(&expected)?;
         let mut body = RequestBody::new(body, watch, expected);
-        let store = self.store_to_write(&request.headers)?;
+        let store = self.store_to_write(&request.headers)?.for_client(request.is_anonymous);
         let written = store.put_part(bucket, key, id, number, size, &mut body).await?;
         let mut answer = written_answer(&written);
         encryption::tell(&mut answer, written.envelope.as_ref(), &request.headers);

@@ -31,7 +31,6 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         body: &mut B,
         watch: &Watch<R>,
     ) -> Result<Answer<M, R>, Failure> {
-        let is_anonymous = authorized.asker().is_anonymous();
         let expected = Expected::new(authorized, &request.headers, Checksums::BODY)?;
         let is_open = expected.is_open();
         let put = Put {
@@ -44,11 +43,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             condition: attributes::write_condition(&request.headers)?,
         };
         let annex = self.annex_asked(&put.bucket, &request.headers).await?;
-        let store = self.store_to_write(&request.headers)?;
+        let store = self.store_to_write(&request.headers)?.for_client(request.is_anonymous);
         let mut body = RequestBody::new(body, watch, expected);
         let written = match is_open {
             // An idle anonymous upload must not hold the memory that signed ones wait for.
-            true if is_anonymous => {
+            true if request.is_anonymous => {
                 self.check_prospect(&put).await?;
                 watch.reserve(PIECE_BYTES as u64).await?;
                 Box::pin(store.put_in_reserved_pieces(put, annex.protection, &mut body)).await?

@@ -20,11 +20,13 @@ use super::incoming::Incoming;
 use super::object::{checked_size, written_answer};
 use super::operation::refuse_headers;
 use super::request::{check_bucket_name, check_key};
+use super::spool::PIECE_BYTES;
 use super::target::{Target, encode_into};
 use super::versioning::set_written_version;
 use super::watch::Watch;
 use super::xml::Writer;
 use super::{Server, tagging};
+use crate::client_address::ClientAddress;
 use crate::events::{Kind, Version};
 use crate::object::{Condition, Put, Tags, Written};
 
@@ -103,7 +105,15 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.learn_rules(&mut occasion, bucket).await?;
         self.check_acl(bucket, &headers).await?;
         let annex = self.annex_asked(bucket, &headers).await?;
-        let store = self.store_to_write(&headers)?;
+        let store = self.store_to_write(&headers)?.for_client(is_anonymous);
+        // A browser may take minutes for a form that has to arrive whole, and does not retry. If memory is short, it waits in a file.
+        if file
+            .whole_bytes()
+            .is_some_and(|bytes| bytes > PIECE_BYTES as u64 && !watch.has_plenty(bytes))
+        {
+            let spool = (&self.inner.spool, ClientAddress::of(arrival.peer));
+            Box::pin(file.incoming().spool(spool, &self.inner.runtime, watch)).await?;
+        }
         file.begin(watch).await?;
         if let Some(policy) = &policy {
             policy.check_length(file.size())?;

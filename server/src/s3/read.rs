@@ -136,7 +136,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// why nothing is.
     async fn find(&self, request: &Request, asked: &Asked<'_>) -> Result<Found<M, R>, Failure> {
         let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
-        let store = self.store_to_read(&request.headers)?;
+        let store = self.store_to_read(&request.headers)?.for_client(request.is_anonymous);
         let mut sent = None;
         let mut select = |info: &ObjectInfo, parts: &[ObjectPart]| {
             let has_key = store.check_key(info.envelope.as_ref()).map_err(Failure::from);

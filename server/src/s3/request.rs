@@ -48,6 +48,7 @@ pub(super) struct Request {
     /// What a copy comes from: read once, for the check and for the copy.
     pub(super) origin: Option<Origin>,
     pub(super) occasion: Occasion,
+    pub(super) is_anonymous: bool,
 }
 
 impl Request {
@@ -85,7 +86,14 @@ impl Request {
             Operation::CopyObject | Operation::CopyPart => Some(Origin::of(&headers)?),
             _ => None,
         };
-        Ok(Self { operation, target, headers, origin, occasion: Occasion::default() })
+        Ok(Self {
+            operation,
+            target,
+            headers,
+            origin,
+            occasion: Occasion::default(),
+            is_anonymous: false,
+        })
     }
 
     /// Of an operation on a bucket or object.

@@ -102,6 +102,12 @@ impl Account {
         Ok(())
     }
 
+    pub(super) fn has_plenty(&self, bytes: u64) -> bool {
+        let pool = self.pool().borrow();
+        pool.used + bytes <= pool.capacity / 2
+            && pool.used_by(self.client.get()) + bytes <= pool.share / 2
+    }
+
     async fn wait_for(&self, bytes: u64, clock: &impl Clock) -> Option<Reservation> {
         let pool = self.pool();
         let claim = pool.borrow().claim(self.client.get(), bytes);
@@ -121,9 +127,9 @@ impl Account {
 
     /// The request now holds only its response, of which `bytes` wait in memory until the client takes them.
     ///
-    /// Fails if the request `may_fail`, has reserved nothing, and responses already exceed the pool or the client's share.
+    /// Fails if the request `may_fail`, has reserved less, and responses already exceed the pool or the client's share.
     pub(super) fn hold_response(&self, bytes: u64, may_fail: bool) -> Result<(), Failure> {
-        let was_reserved = self.held.take().is_some();
+        let was_reserved = self.held.take().is_some_and(|held| held.claim.bytes >= bytes);
         if bytes <= UNRESERVED_BYTES {
             return Ok(());
         }

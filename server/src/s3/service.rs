@@ -244,6 +244,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let hoisted = std::mem::take(&mut authenticated.hoisted);
         let listener = Signed::of(&head, arrival);
         let mut request = Request::new(method, target, headers, hoisted)?;
+        request.is_anonymous = is_anonymous;
         body.flight.asks(request.operation.name(), request.target.bucket.as_deref());
         self.throttle(body.flight, is_anonymous && !body.ended)?;
         let needs = Needs::of(&request)?;

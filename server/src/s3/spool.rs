@@ -1,4 +1,4 @@
-//! Where a long body waits until its signature can be verified: in a temporary file without a name. The store knows
+//! Where a long body waits until its signature can be verified, or a form until all of it has arrived: in a temporary file without a name. The store knows
 //! nothing of it, and it is gone with its request or with the process.
 //!
 //! Invariants: whoever sends it may be anybody, so the bodies that wait on a node are bounded in number and in bytes,
@@ -96,8 +96,8 @@ impl Spool {
         if error.kind() != io::ErrorKind::QuotaExceeded {
             self.complain(error);
         }
-        let text = "Without the header x-amz-content-sha256 a body has to wait until its signature is verified, \
-                    and there is no room for that now. Send the header, or try again later.";
+        let text = "A body without the header x-amz-content-sha256, or a form when memory is short, has to wait in a \
+                    temporary file, and there is no room for that now. Try again later.";
         Failure::new(Code::SlowDown, text)
     }
 
@@ -111,7 +111,7 @@ impl Spool {
             directory = %self.0.directory.display(),
             %error,
             times,
-            "an upload without x-amz-content-sha256 cannot wait in a temporary file: set TMPDIR to another directory"
+            "a form or an upload without x-amz-content-sha256 cannot wait in a temporary file: set TMPDIR to another directory"
         );
     }
 }

@@ -176,6 +176,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let metadata =
             if self.is_wanted(occasion, what) { put.metadata.clone() } else { Vec::new() };
         let store = self.store_to_write(headers).expect("that was checked at the beginning");
+        let store = store.for_client(plan.request.is_anonymous);
         let annex = plan.annex().expect("that was checked before the first entry").clone();
         let written = store.put_annexed(put, annex, content).await?;
         self.announce_of((occasion, headers), what, || Version::written(&written, metadata));

@@ -149,6 +149,11 @@ impl<R: Runtime> Watch<R> {
         }
     }
 
+    /// Whether the current request could reserve `bytes` at once, and leave half of what it may take to others.
+    pub(super) fn has_plenty(&self, bytes: u64) -> bool {
+        self.memory.as_ref().is_none_or(|memory| memory.has_plenty(bytes))
+    }
+
     pub(super) fn memory(&self) -> Option<&Account> {
         self.memory.as_ref()
     }

@@ -26,6 +26,9 @@ const PATIENCE: Duration = Duration::from_secs(20);
 #[derive(Clone)]
 pub(in crate::object) struct Admission {
     state: Rc<RefCell<State>>,
+    /// The room that this one is a part of. A permit is taken here first and then there, so those who wait for this part
+    /// delay nobody else.
+    whole: Option<Rc<Admission>>,
 }
 
 struct State {
@@ -39,20 +42,30 @@ struct State {
 pub(in crate::object) struct Permit {
     state: Rc<RefCell<State>>,
     bytes: u64,
+    of_whole: Option<Box<Permit>>,
 }
 
 impl Admission {
     pub(in crate::object) fn new(limit_bytes: u64) -> Self {
         let (line, next_ticket) = (VecDeque::new(), 0);
         let state = State { limit_bytes, admitted_bytes: 0, line, next_ticket };
-        Self { state: Rc::new(RefCell::new(state)) }
+        Self { state: Rc::new(RefCell::new(state)), whole: None }
+    }
+
+    /// A way into this room that admits up to half of it.
+    pub(in crate::object) fn half(&self) -> Self {
+        Self { whole: Some(Rc::new(self.clone())), ..Self::new(self.limit_bytes() / 2) }
     }
 
     /// Room for `bytes`, if there is some and nobody waits. What is larger than all of the room counts
     /// as all of it.
     pub(in crate::object) fn try_admit(&self, bytes: u64) -> Option<Permit> {
         let nobody_waits = self.state.borrow().line.is_empty();
-        nobody_waits.then(|| self.take(bytes)).flatten()
+        let mut permit = nobody_waits.then(|| self.take(bytes)).flatten()?;
+        if let Some(whole) = &self.whole {
+            permit.of_whole = Some(Box::new(whole.try_admit(bytes)?));
+        }
+        Some(permit)
     }
 
     /// As [`Self::try_admit`], waiting in line for it.
@@ -72,6 +85,14 @@ impl Admission {
         if let Some(permit) = self.try_admit(bytes) {
             return permit;
         }
+        let mut permit = self.wait_in_line(bytes).await;
+        if let Some(whole) = &self.whole {
+            permit.of_whole = Some(Box::new(whole.wait_in_line(bytes).await));
+        }
+        permit
+    }
+
+    async fn wait_in_line(&self, bytes: u64) -> Permit {
         let mut place = PlaceInLine { admission: self, ticket: None };
         poll_fn(|context| {
             place.stand(context.waker());
@@ -87,6 +108,7 @@ impl Admission {
     pub(in crate::object) fn has_plenty(&self, bytes: u64) -> bool {
         let state = self.state.borrow();
         state.admitted_bytes + bytes <= state.limit_bytes / 2
+            && self.whole.as_ref().is_none_or(|whole| whole.has_plenty(bytes))
     }
 
     pub(in crate::object) fn is_waited_for(&self) -> bool {
@@ -109,7 +131,7 @@ impl Admission {
         }
         state.admitted_bytes += bytes;
         assert!(state.admitted_bytes <= state.limit_bytes, "I20: more was admitted than there is");
-        Some(Permit { state: self.state.clone(), bytes })
+        Some(Permit { state: self.state.clone(), bytes, of_whole: None })
     }
 
     fn wake_first(&self) {

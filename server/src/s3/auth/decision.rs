@@ -27,7 +27,7 @@ use crate::s3::bucket_policy::POLICY;
 use crate::s3::error::{Code, Failure};
 use crate::s3::lock::words::Asked;
 use crate::s3::operation::Operation;
-use crate::s3::request::Request;
+use crate::s3::request::{Request, check_key};
 use crate::s3::versioning::parse_name;
 use crate::sign_in::Guest;
 
@@ -465,6 +465,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 
     /// The tags of an object; one that is not there has none.
     async fn tags_of(&self, (bucket, key): (&str, &str), need: &Need) -> Result<Tags, Failure> {
+        // The body of a request may name a key that no object can have.
+        check_key(key.as_bytes())?;
         let version = need.version.as_deref().map(parse_name).transpose()?;
         match self.store().head(bucket, &Bytes::copy_from_slice(key.as_bytes()), version).await {
             Ok(info) => Ok(info.tags),

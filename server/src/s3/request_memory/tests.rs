@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::s3::tarball::tests::tar;
-use crate::s3::testing::world::{World, refused};
+use crate::s3::testing::world::{World, bytes, refused};
 use crate::s3::testing::{CAROL, Pipe, TestRequest, TestRuntime, run};
 
 const BUDGET: u64 = 16 << 20;
@@ -67,8 +67,9 @@ fn unfinished_anonymous_forms_take_only_their_pool_and_one_address_only_its_shar
 #[test]
 fn one_user_takes_only_a_share_from_however_many_addresses() {
     let world = small_world();
-    let request = TestRequest::new("PUT", "/bucket?tagging", "UNSIGNED-PAYLOAD").by(CAROL).sign();
-    let wire = request.wire(&[b' '; 100_000]);
+    let mut request = TestRequest::new("PUT", "/bucket", "UNSIGNED-PAYLOAD").by(CAROL);
+    request.query = "tagging=".to_owned();
+    let wire = request.sign().wire(&[b' '; 100_000]);
     let unfinished = |host| {
         world.peer.set(address(host));
         let pipe = world.connect();
@@ -130,6 +131,50 @@ fn idle_anonymous_uploads_leave_room_for_signed_ones() {
 }
 
 #[test]
+fn stalled_anonymous_transfers_leave_memory_for_the_object_data_of_signed_ones() {
+    let world = small_world();
+    let content = bytes(6 << 20);
+    assert_eq!(world.ask("PUT", "/bucket/large", &[], &content).status, 200);
+    let stall = |_| {
+        let download = begin_anonymous(&world, 1, "GET /bucket/large HTTP/1.1", b"");
+        download.block();
+        let head = format!("PUT /bucket/k HTTP/1.1\r\ncontent-length: {}", content.len());
+        [download, begin_anonymous(&world, 1, &head, &content[..1 << 10])]
+    };
+    let _stalled: Vec<[Pipe; 2]> = (0..40).map(stall).collect();
+    world.simulation.run_for(Duration::from_secs(1));
+
+    let began = world.runtime.now();
+    assert_eq!(world.ask("PUT", "/bucket/signed", &[], &content).status, 200);
+    assert!(world.ask("GET", "/bucket/signed", &[], b"").body == content);
+    assert!(world.runtime.now().since(began) < WAIT_MAX / 2, "they waited for no stalled transfer");
+}
+
+#[test]
+fn slow_forms_wait_in_files_and_all_succeed() {
+    let world = small_world();
+    let head = |name| format!("--B\r\nContent-Disposition: form-data; name={name}\r\n\r\n");
+    let content = "c".repeat(400 << 10);
+    let form = format!(
+        "{}key\r\n{}{content}\r\n{}\r\n--B--\r\n",
+        head("key"),
+        head("file"),
+        "--B\r\n\r\n"
+    );
+    let head = format!(
+        "POST /bucket HTTP/1.1\r\ncontent-type: multipart/form-data; boundary=B\r\ncontent-length: {}",
+        form.len()
+    );
+    let (beginning, end) = form.as_bytes().split_at(form.len() - 1);
+    // The address's share holds two of these forms.
+    let pipes: Vec<Pipe> = (0..3).map(|_| begin_anonymous(&world, 1, &head, beginning)).collect();
+    world.simulation.run_for(2 * WAIT_MAX);
+    pipes.iter().for_each(|pipe| pipe.send(end));
+    assert_eq!(pipes.into_iter().map(|pipe| world.end(pipe).status).collect::<Vec<_>>(), [204; 3]);
+    assert_eq!(world.ask("GET", "/bucket/key", &[], b"").text(), content);
+}
+
+#[test]
 fn anonymous_uploads_take_half_of_requests_max() {
     let world = small_world();
     world.adjust(&[("MINIO_API_REQUESTS_MAX", "4")]);
@@ -163,4 +208,13 @@ fn reads_are_refused_while_unsent_responses_exceed_the_share() {
     assert_eq!([hold(0, true), hold(1, true)], [Ok(()), Ok(())]);
     assert_eq!(hold(2, true).map_err(|failure| failure.code), Err(Code::SlowDown));
     assert_eq!([hold(2, false), hold(3, true)], [Ok(()), Ok(())]);
+}
+
+#[test]
+fn responses_that_outgrow_their_reservations_do_not_add_up() {
+    let (memory, clock) = (RequestMemory::new(BUDGET), TestRuntime::default());
+    let accounts = [1; 8].map(|host| memory.account(address(host)));
+    accounts.iter().for_each(|account| run(account.reserve(BUDGET / 128, &clock)).expect("room"));
+    let held = accounts.iter().filter(|account| account.hold_response(BUDGET / 20, true).is_ok());
+    assert_eq!(held.count(), 2);
 }

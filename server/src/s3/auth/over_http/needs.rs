@@ -231,6 +231,17 @@ fn whoever_has_no_rights_gets_the_same_answer_for_a_bucket_that_does_not_exist()
     );
 }
 
+#[test]
+fn a_key_that_is_too_long_is_refused_before_its_tags_are_read() {
+    let world = world();
+    let if_public = r#"{"StringEquals": {"s3:ExistingObjectTag/public": "yes"}}"#;
+    set(&world, "bucket", &[statement("Allow", "\"s3:GetObject\"", ALL, if_public)]);
+    let body = format!("<Delete><Object><Key>{}</Key></Object></Delete>", "k".repeat(2000));
+    let checksum = [("x-amz-checksum-crc32", &*crc32(body.as_bytes()))];
+    let answer = world.ask_unsigned("POST", "/bucket?delete", &checksum, body.as_bytes());
+    assert_eq!((answer.status, answer.element("Code")), (200, "KeyTooLongError"));
+}
+
 /// A known class: settings that could not be read counted as settings that are not there.
 #[test]
 fn a_policy_that_cannot_be_read_is_no_permission() {
