@@ -65,6 +65,8 @@ mod tests {
         assert!(bomb.len() < 4_000);
         let refused = read(&bomb, |_| true, 1000).expect_err("too long");
         assert_eq!(refused.reason, Reason::BodyTooLong);
+        assert!(read(&bomb, |_| true, (1 << 20) + 1).is_ok());
+        assert!(read(&bomb, |_| true, 1 << 20).is_err_and(|it| it.message.contains("1048576")));
         assert_eq!(read(&bomb, |path| path == "b", 1), Ok(vec![("b".to_owned(), vec![0])]));
         assert!(read(&bomb[..bomb.len() / 2], |_| true, 1 << 30).is_err(), "cut");
         assert!(read(b"no zip", |_| true, 1 << 30).is_err());

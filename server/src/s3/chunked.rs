@@ -219,7 +219,7 @@ impl Decoder {
         let name = name.trim_matches(blank).to_ascii_lowercase();
         let value = value.trim_matches(blank).to_owned();
         if self.trailers.len() >= TRAILERS_MAX {
-            return Err(SourceError::Trailers("there are too many"));
+            return Err(SourceError::Trailers("there are more than 8"));
         }
         if self.trailers.iter().any(|(earlier, _)| *earlier == name) {
             return Err(SourceError::Trailers("one came twice"));
@@ -259,7 +259,9 @@ impl Decoder {
         let taken = input.split_to(end.unwrap_or(input.len()).min(bytes_max + 1));
         self.line.extend_from_slice(&taken);
         if self.line.len() > bytes_max {
-            return Err(SourceError::Malformed("a line is too long"));
+            let text =
+                "a line is too long: the header of a chunk may have 128 bytes, a trailer 1024";
+            return Err(SourceError::Malformed(text));
         }
         if end.is_none() {
             return Ok(None);

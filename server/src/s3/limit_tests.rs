@@ -344,6 +344,12 @@ fn admin_calls() {
             padded(&policy(200, ""), bytes).as_bytes(),
         )
     });
+    // The largest one is read, and refused for being no zip file.
+    check("archive of an import", 32 << 20, 400, |bytes| {
+        let response = answer(&world, ROOT, ("PUT", "import-iam"), &vec![0; bytes]);
+        assert_eq!(response.text().contains("TooLarge"), bytes > 32 << 20, "{}", response.text());
+        response
+    });
     let add_key = |member: &str, length| {
         put_sealed(
             &world,

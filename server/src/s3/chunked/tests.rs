@@ -211,3 +211,16 @@ fn an_error_is_final() {
     assert_eq!(decoder.decode(&mut rest), Err(error.clone()));
     assert_eq!(decoder.finish(), Err(error));
 }
+
+#[test]
+fn trailers_are_limited_in_length_and_number() {
+    let with = |trailers: String| {
+        let body = format!("0\r\n{trailers}\r\n");
+        run(Decoder::new(None, true, 0), [body.as_bytes()]).map_err(|error| error.to_string())
+    };
+    let long = |bytes: usize| with(format!("a:{}\r\n", "1".repeat(bytes - 4)));
+    let many = |count| with((0..count).map(|number| format!("a{number}:1\r\n")).collect());
+    assert!(long(1024).is_ok() && many(8).is_ok());
+    assert!(long(1025).is_err_and(|text| text.contains("1024")));
+    assert!(many(9).is_err_and(|text| text.contains("more than 8")));
+}

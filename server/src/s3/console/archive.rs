@@ -173,6 +173,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn up_to_50000_keys_are_archived() {
+        let wanted = |count| {
+            let list = serde_json::json!({"bucket": "b", "prefix": "", "names": vec!["a"; count]});
+            Wanted::of(format!("wanted={list}").as_bytes())
+        };
+        assert!(wanted(50_000).is_some() && wanted(50_001).is_none());
+    }
+
+    #[test]
     fn no_name_leaves_its_folder() {
         assert_eq!(harmless("a/b c/12:30..txt"), "a/b c/12:30..txt");
         assert_eq!(harmless("../a/./b"), "%2E%2E/a/%2E/b");

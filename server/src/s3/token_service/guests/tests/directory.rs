@@ -106,6 +106,18 @@ fn people_of_a_directory_may_what_they_and_their_groups_may() {
 }
 
 #[test]
+fn a_distinguished_name_has_a_limit() {
+    let (world, _) = begin();
+    with_directory(&world);
+    crate::s3::limit_tests::check_call("distinguished name with a policy", 900, 200, |bytes| {
+        let base = ",ou=groups,dc=test";
+        let name: &str = format!("cn={}{base}", "a".repeat(bytes - 3 - base.len())).leak();
+        world.directory.set(vec![(name, "", vec![("member", "uid=ann,ou=people,dc=test")])]);
+        attach(&world, ("group", name), "readonly")
+    });
+}
+
+#[test]
 fn people_of_a_directory_sign_in_at_the_console() {
     let (world, _) = begin();
     with_directory(&world);
