@@ -66,7 +66,14 @@ fn write_manifests(workspace: &Path, program: &str) -> Result<()> {
     let root = read(&today)?;
     let members = format!("resolver = \"3\"\nmembers = [\"{COMMIT}/*\"]\n");
     let root = root.replace(table(&root, "workspace")?, &members);
-    let mut root = root.replace("path = \"", &format!("path = \"{COMMIT}/"));
+    // Patches are today's, like the dependencies that they apply to.
+    let based = |lines: &str, base: &Path| {
+        lines.replace("path = \"", &format!("path = \"{}/", base.display()))
+    };
+    let (own, patches) =
+        (table(&root, "workspace.dependencies")?, table(&root, "patch.crates-io")?);
+    let mut root =
+        root.replace(own, &based(own, Path::new(COMMIT))).replace(patches, &based(patches, &today));
     for name in CRATES {
         root +=
             &format!("\n[profile.release.package.basalt-{name}]\nopt-level = 0\ndebug = false\n");
