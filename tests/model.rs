@@ -7,7 +7,7 @@
 //! can happen next and why nothing else matters, `world` what a state is and what must hold in it.
 //!
 //! `BASALT_MODEL=long` explores the configurations of the long form as well. What is covered stands in
-//! `docs/protocol.md`, how to read the output in `docs/testing.md`.
+//! `docs/internals/protocol.md`, how to read the output in `docs/internals/testing.md`.
 
 #![expect(clippy::print_stdout, reason = "what was explored is the result of these tests")]
 

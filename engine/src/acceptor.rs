@@ -7,7 +7,7 @@
 //! "lost" the last settled one stays, until something is written. Everything above the head is undecided
 //! as far as this drive knows.
 //!
-//! Invariants (I4 of docs/protocol.md): the promise, the accepted ballot and the head never go back
+//! Invariants (I4 of docs/internals/protocol.md): the promise, the accepted ballot and the head never go back
 //! (`abandon` excepted, which forgets what can no longer be decided). A promise or an acceptance counts
 //! only once it is durable: the drive answers after that. A certificate may be lost in a crash; what
 //! it says stays true. Epochs, closing buckets and durability are the drive's business.

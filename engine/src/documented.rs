@@ -1,4 +1,4 @@
-//! What docs/format.md shows is what is written, and is understood: the page itself is read.
+//! What docs/internals/format.md shows is what is written, and is understood: the page itself is read.
 
 mod fuzz;
 mod index;
@@ -24,7 +24,7 @@ use crate::units::{
 };
 use crate::veil::{Veil, Veils, veiled_keys};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/format.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/format.md");
 const OWNER: FrameOwner = FrameOwner { drive: DriveId(7), salt: 0x5a17 };
 const OPERATION: OperationId = OperationId(0x0b);
 const PAYLOAD: PayloadId = PayloadId(0x0c);
@@ -62,7 +62,7 @@ fn check(name: &str, written: &[u8]) -> Bytes {
     let documented = documented(name, written.len());
     assert!(
         documented == written,
-        "docs/format.md should show:\n```{name}\n{}\n```",
+        "docs/internals/format.md should show:\n```{name}\n{}\n```",
         lines.join("\n")
     );
     documented.into()
@@ -74,7 +74,7 @@ fn check_numbers<T: Debug>(of: &str, last: u8, named: impl Fn(u8) -> Option<T>) 
         Some(format!("{number} {}", format!("{:?}", named(number)?).to_lowercase()))
     });
     let text = format!("{of}: {}", names.collect::<Vec<_>>().join(", "));
-    assert!(page().contains(&text), "docs/format.md should say: {text}");
+    assert!(page().contains(&text), "docs/internals/format.md should say: {text}");
 }
 
 fn key() -> Key {

@@ -1,4 +1,4 @@
-//! What stands on a drive, byte by byte (see `docs/format.md`), apart from the superblock
+//! What stands on a drive, byte by byte (see `docs/internals/format.md`), apart from the superblock
 //! (`superblock`), the index (`tree`), records (`record`) and checksum blocks of payload (`checksum`).
 //!
 //! Everything is little-endian. There are two forms:

@@ -1,5 +1,5 @@
 //! What the generation of a set's map means: in which slot a log goes on, for how long what was read may be acted on,
-//! and which drive is too old to be believed. Pure rules; `docs/protocol.md`, "Purge", has the reasons.
+//! and which drive is too old to be believed. Pure rules; `docs/internals/protocol.md`, "Purge", has the reasons.
 //!
 //! An odd generation is *steady*, an even one *turning*: on the way from the steady one before it to the one after it.
 //! Generation 0 is generation 1 for everything here.

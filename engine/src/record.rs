@@ -1,6 +1,6 @@
 //! The value of a slot: one version of an object, a tombstone, or a system value. A record is
 //! encoded once and then travels and rests as the same bytes, so that "re-proposed byte-identical"
-//! is a comparison of bytes. Byte by byte in `docs/format.md`.
+//! is a comparison of bytes. Byte by byte in `docs/internals/format.md`.
 //!
 //! Invariants: a [`Record`] has passed [`Record::decode`] or came from [`Record::encode`]; its
 //! accessors therefore never fail. It is of version 2 only if it says what version 1 cannot.

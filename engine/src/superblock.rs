@@ -3,7 +3,7 @@
 //! It stands in four copies, spread over the first MiB, and is valid where two copies are equal.
 //! An update writes copies 0 and 1, flushes, writes copies 2 and 3, and flushes: at every instant
 //! one pair is whole. Among valid contents the one with the highest sequence counts. Opening
-//! repairs what a cut update or rot left behind. Byte by byte in `docs/format.md`.
+//! repairs what a cut update or rot left behind. Byte by byte in `docs/internals/format.md`.
 
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, crc64, extent_blocks};

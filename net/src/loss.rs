@@ -1,5 +1,5 @@
 //! Whether the newest record of a key is lost, judged from what all members of a set say: plain decisions,
-//! that the model makes use of too. docs/protocol.md, "Lost", says what has to be certain.
+//! that the model makes use of too. docs/internals/protocol.md, "Lost", says what has to be certain.
 
 use std::hash::{Hash, Hasher};
 

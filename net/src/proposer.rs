@@ -3,7 +3,7 @@
 //! A proposal begins with ballot 0, which takes one round when F voting drives accept, or with a classic
 //! round: prepare at R voting drives, choose, accept at W.
 //!
-//! Rules kept here (docs/protocol.md):
+//! Rules kept here (docs/internals/protocol.md):
 //! - what may have been chosen is proposed again, byte for byte, but only with its copy in hand or with
 //!   k shards within reach (a part's copy may stand under another key), and without either only what is
 //!   known to be lost for good ([`Proposal::despite_loss`]);

@@ -1,5 +1,5 @@
 //! The arithmetic of the slot protocol: quorums of records, what may have been chosen, and how many
-//! shards an acknowledgement needs. Symbols and proofs: docs/protocol.md.
+//! shards an acknowledgement needs. Symbols and proofs: docs/internals/protocol.md.
 
 use basalt_engine::record::Record;
 use basalt_engine::subset::DriveSet;

@@ -1,7 +1,7 @@
 //! What a key's head is, judged from what drives tell of it: a pure function of their digests.
 //!
 //! The head is the highest certified slot, unless a slot above may have been decided without anybody
-//! having said so yet. `docs/protocol.md`, "Reading", has the proof.
+//! having said so yet. `docs/internals/protocol.md`, "Reading", has the proof.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};

@@ -1,7 +1,7 @@
 //! One write of one key, as a pure state machine: its record is proposed in the slot after the head;
 //! where another record won that slot, it is tried in the next one, if the caller still wants it there.
 //!
-//! The rule that everything here serves (I2 of docs/protocol.md): a record is decided in at most one
+//! The rule that everything here serves (I2 of docs/internals/protocol.md): a record is decided in at most one
 //! slot. So it moves on only from a slot that is known to be decided for another record, or in which no
 //! drive can hold it; a machine that cannot learn the outcome says so, and may go on in that slot
 //! ([`Update::resume`]), but its record is not to be given to another machine.

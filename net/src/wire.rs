@@ -1,4 +1,4 @@
-//! What nodes say to each other, byte by byte: docs/wire.md. Nothing here does I/O.
+//! What nodes say to each other, byte by byte: docs/internals/wire.md. Nothing here does I/O.
 //!
 //! [`handshake`] is how two nodes come to trust a connection; [`frame`] is what bytes are cut into
 //! afterwards; [`message`] is what frames carry. The layouts of the handshake and of frame headers are

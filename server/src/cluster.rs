@@ -55,7 +55,7 @@ impl fmt::Debug for Cluster {
     }
 }
 
-/// The key that nodes prove to each other: docs/wire.md, "Handshake". Slow, so that the root user's secret
+/// The key that nodes prove to each other: docs/internals/wire.md, "Handshake". Slow, so that the root user's secret
 /// cannot be guessed from what a proof shows.
 pub fn peer_key(access_key: &str, secret_key: &str) -> [u8; 32] {
     slow_key("basalt peer key", access_key, secret_key)

@@ -16,7 +16,7 @@ use crate::settings::{Section, Setting, Subsystem, subsystems};
 const FLAGS: &str = "\
 # Settings
 
-<!-- Made by `basalt manual settings > docs/settings.md`; a test compares the two. -->
+<!-- Made by `basalt manual settings > docs/reference/settings.md`; a test compares the two. -->
 
 A flag wins over its variable, and a variable over what `mc admin config set` has stored. Drives are the exception: those of the
 environment win over those of the command line. [install.md](install.md#environment-files) says how files of variables are read.

@@ -1,5 +1,5 @@
 //! Where a key lives: key -> partition -> set -> first drive. Stated for other implementations in
-//! `docs/placement.md`.
+//! `docs/internals/placement.md`.
 //!
 //! Invariant: these functions never change. Every object of every deployment is found by them, so
 //! the golden vectors below hold for ever; another placement is another function beside these.

@@ -1,5 +1,5 @@
 //! What sites agree on about one item (a user, a group, a policy, an access key, a bucket), and how two accounts of it
-//! become one. Nothing here waits. `docs/sites.md` says the rule in words.
+//! become one. Nothing here waits. `docs/operating/sites.md` says the rule in words.
 //!
 //! Invariants: [`State::merged`] gives the same in whatever order, and however often, accounts arrive. Only a site that
 //! had an item, and has it no more, says that it is removed: to know nothing of it says nothing.

@@ -25,8 +25,8 @@ fn help_is_as_reviewed() {
 fn the_reference_of_settings_is_current() {
     let place = tempfile::tempdir().unwrap();
     let made = text(&basalt(place.path(), &["manual", "settings"], &[]).stdout);
-    let is_current = made == include_str!("../../docs/settings.md");
-    assert!(is_current, "after a review: basalt manual settings > docs/settings.md");
+    let is_current = made == include_str!("../../docs/reference/settings.md");
+    assert!(is_current, "after a review: basalt manual settings > docs/reference/settings.md");
 }
 
 #[test]

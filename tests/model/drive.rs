@@ -344,7 +344,7 @@ impl Drive {
     }
 
     /// A drive that votes from now on does so with what it accepted at ballot 0 while it was blank, and
-    /// holds still: its digests show that to whoever counts to F (docs/protocol.md, "Membership").
+    /// holds still: its digests show that to whoever counts to F (docs/internals/protocol.md, "Membership").
     fn vote_with_what_is_held(&mut self) {
         if !self.votes_in(self.epoch) {
             return;

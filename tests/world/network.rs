@@ -1,4 +1,4 @@
-//! The links between simulated nodes, as docs/cluster.md tells them: what was not sent is told at once,
+//! The links between simulated nodes, as docs/internals/cluster.md tells them: what was not sent is told at once,
 //! what was sent and not answered ends without an answer.
 //!
 //! Each node has a link to every other, over which it asks and is answered. When its other end has not been

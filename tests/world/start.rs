@@ -1,4 +1,4 @@
-//! How a simulated node starts, as docs/cluster.md tells it: it looks at its own drives, asks the other
+//! How a simulated node starts, as docs/internals/cluster.md tells it: it looks at its own drives, asks the other
 //! nodes what stands at their seats, and waits, forms the deployment, or goes on. What is
 //! decided is [`formation`]'s, and what a node lets the founder do [`founding`](basalt_server::node::founding)'s.
 

@@ -1,4 +1,4 @@
-//! A drive's part in the purge (`docs/protocol.md`, "Purge"): telling what is spent, and forgetting it.
+//! A drive's part in the purge (`docs/internals/protocol.md`, "Purge"): telling what is spent, and forgetting it.
 //!
 //! Invariants:
 //! - A key is told to be spent only when that is durable, its certificate included.

@@ -41,7 +41,7 @@ const DISABLED_REMEDY: &str = "Allow io_uring: `sysctl kernel.io_uring_disabled=
     container a system call filter that permits io_uring_setup, io_uring_enter and \
     io_uring_register (`docker run --security-opt seccomp=<profile>`; the default profile of \
     recent versions forbids them). On Kubernetes, RuntimeDefault forbids them too: use the \
-    Localhost profile that docs/install.md describes";
+    Localhost profile that docs/getting-started/install.md describes";
 const ABSENT_REMEDY: &str = "Use a Linux kernel of version 5.15 or later that is built with \
     io_uring, and in a container a system call filter that permits it";
 

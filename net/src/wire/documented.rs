@@ -1,4 +1,4 @@
-//! What docs/wire.md shows is what is sent.
+//! What docs/internals/wire.md shows is what is sent.
 
 use std::fmt::Debug;
 
@@ -16,7 +16,7 @@ use crate::node::NodeIndex;
 
 /// The bytes of the example called `name`.
 fn documented(name: &str) -> Vec<u8> {
-    let page = include_str!("../../../docs/wire.md");
+    let page = include_str!("../../../docs/internals/wire.md");
     let (_, after) = page.split_once(&format!("```{name}\n")).expect("the page has the example");
     let (example, _) = after.split_once("```").expect("the example ends");
     let byte = |text| u8::from_str_radix(text, 16).expect("hexadecimal");
@@ -29,7 +29,7 @@ fn check(name: &str, sent: &[u8]) {
         bytes.join(" ")
     });
     let lines: Vec<String> = lines.collect();
-    assert!(documented(name) == sent, "docs/wire.md should show:\n{}", lines.join("\n"));
+    assert!(documented(name) == sent, "docs/internals/wire.md should show:\n{}", lines.join("\n"));
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn the_body_of_each_kind_of_message() {
     let lines: Vec<String> = asks.chain(answers).chain(calls).chain(call_answers).collect();
     let sent = format!("```messages\n{}\n```", lines.join("\n"));
     assert!(
-        include_str!("../../../docs/wire.md").contains(&sent),
-        "docs/wire.md should show:\n{sent}"
+        include_str!("../../../docs/internals/wire.md").contains(&sent),
+        "docs/internals/wire.md should show:\n{sent}"
     );
 }

@@ -1,4 +1,4 @@
-//! Frames: a fixed header, a body, and payload in whole blocks. docs/wire.md has the table.
+//! Frames: a fixed header, a body, and payload in whole blocks. docs/internals/wire.md has the table.
 
 use basalt_engine::checksum::crc64;
 use basalt_engine::units::BLOCK_BYTES;
@@ -120,7 +120,7 @@ mod tests {
         Header::of(Kind::Ask, 1, b"123456789", 8192, 0x0102_0304_0506_0708)
     }
 
-    /// As docs/wire.md has it.
+    /// As docs/internals/wire.md has it.
     #[test]
     fn the_bytes_of_a_header() {
         #[rustfmt::skip]

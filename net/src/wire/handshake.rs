@@ -1,4 +1,4 @@
-//! How two nodes come to trust a connection, as plain functions over bytes. docs/wire.md has the tables.
+//! How two nodes come to trust a connection, as plain functions over bytes. docs/internals/wire.md has the tables.
 //!
 //! The connecting node says hello, the accepting one answers with a challenge or a refusal, the
 //! connecting one proves that it knows the secret, and then the accepting one does. The secret is never

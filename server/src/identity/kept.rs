@@ -1,5 +1,5 @@
 //! What is kept of each identity, and its form at rest: a JSON document of named members, so that a later release
-//! can add some. docs/format.md, "Identities", has examples.
+//! can add some. docs/internals/format.md, "Identities", has examples.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -253,7 +253,7 @@ mod tests {
         let encoded = encode(&user, Some("00000000…".to_owned()));
         let text = std::str::from_utf8(&encoded).expect("text");
         let shown = format!("```user\n{text}\n```");
-        assert!(include_str!("../../../docs/format.md").contains(&shown), "{shown}");
+        assert!(include_str!("../../../docs/internals/format.md").contains(&shown), "{shown}");
         let (read, sealed) = decode::<User>(&encoded).expect("understood");
         assert_eq!(sealed.as_deref(), Some("00000000…"));
         assert_eq!(read, User { secret: Secret::default(), ..user });

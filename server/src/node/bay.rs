@@ -239,7 +239,7 @@ impl Bay for LocalBay {
             None => Found::Unusable(format!(
                 "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
                  Keep that file. If the rest of its set is sound, a new drive in this place is filled from \
-                 the others (docs/operations.md, \"Missing drives\")"
+                 the others (docs/operating/operations.md, \"Missing drives\")"
             )),
         }
     }

@@ -1,4 +1,4 @@
-//! How the nodes of a cluster agree on a start, before any of them serves: docs/cluster.md, "Start". What
+//! How the nodes of a cluster agree on a start, before any of them serves: docs/internals/cluster.md, "Start". What
 //! is decided is [`formation`]'s, and what a node lets the founder do [`founding`]'s; this file carries
 //! questions and orders, and tells the operator what is waited for.
 //!

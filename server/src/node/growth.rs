@@ -1,4 +1,4 @@
-//! Brings keys to sets that were added to the deployment, and tells how far that is (docs/pools.md). On each
+//! Brings keys to sets that were added to the deployment, and tells how far that is (docs/operating/pools.md). On each
 //! set's drives the node works that has the first of them that answers; should two work at once, they do the
 //! same.
 

@@ -1,6 +1,6 @@
 //! Encryption of objects: which are encrypted, and under which key. Each has a key of its own, which stands in its record
 //! in an [`envelope`]: wrapped with the key of its writer, or with the deployment's [`key_of_objects`]. Its payloads are
-//! [`packages`]. `docs/encryption.md` says what that keeps secret.
+//! [`packages`]. `docs/operating/encryption.md` says what that keeps secret.
 //!
 //! Invariants: what a writer, its bucket or the operator wants encrypted is stored so or not at all. No byte of such an
 //! object is given out before the tag of its package was verified.

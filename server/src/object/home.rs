@@ -1,5 +1,5 @@
 //! Where a key lives: what this core knows of the assignment of partitions to sets, and when it has to
-//! look again (docs/pools.md).
+//! look again (docs/operating/pools.md).
 //!
 //! The rule that moves of partitions rest on: a core that has learned a newer map of any set reads the
 //! assignment before it serves another request, or takes a key for absent. So once the map of a set was

@@ -1,5 +1,5 @@
 //! How S3's headers, tags and checksums rest in a record: `Record::metadata` and
-//! `Record::checksums`. Byte by byte in `docs/format.md`, "Object metadata".
+//! `Record::checksums`. Byte by byte in `docs/internals/format.md`, "Object metadata".
 //!
 //! Metadata: pairs, each name length (u16), value length (u16), name, value; little-endian. A pair
 //! is a header, or a tag where its name begins with `tag:`, which no header's name can, or the tab of

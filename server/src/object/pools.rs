@@ -1,4 +1,4 @@
-//! Keys on their way to sets that were added: docs/pools.md. The log of a key goes first ([`takeover`], [`seal`]), its
+//! Keys on their way to sets that were added: docs/operating/pools.md. The log of a key goes first ([`takeover`], [`seal`]), its
 //! payload follows ([`payload_home`], [`rewriting`]).
 
 pub(super) mod growth;

@@ -1,5 +1,5 @@
 //! The purge of one set, round by round: note what is spent on all drives, turn the generation, and have the drives
-//! forget what was noted two turns ago. `docs/protocol.md`, "Purge", says why that is safe.
+//! forget what was noted two turns ago. `docs/internals/protocol.md`, "Purge", says why that is safe.
 //!
 //! Invariant: a key is purged only if it was spent on every drive under a generation that has expired, and is so again,
 //! in the same slot, under the generation in which it is purged. Notes are in memory: who loses them begins anew, and several

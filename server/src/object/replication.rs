@@ -1,5 +1,5 @@
 //! Replication as the store knows it: the rules of a bucket, and that writes note what they owe by them. Nothing here
-//! speaks to a target. `docs/replication.md` says what is promised.
+//! speaks to a target. `docs/operating/replication.md` says what is promised.
 //!
 //! Invariants: what a version owes stands in its own record, and so is decided with it. A bucket that has rules keeps
 //! versions. Of a bucket without rules nothing more is read.

@@ -1,5 +1,5 @@
 //! Versions of a key: how they are named towards clients and on drives, and what a record says of
-//! them. `docs/protocol.md`, "Versions", says why it is so.
+//! them. `docs/internals/protocol.md`, "Versions", says why it is so.
 //!
 //! A version that is not the head of its key any more is archived: a key of its own, next to the
 //! object's on the same set, whose slot (s, 1) is by definition the record that was decided in slot s

@@ -1,4 +1,4 @@
-//! Which set has which partition now, and which of them are on their way to another: docs/pools.md.
+//! Which set has which partition now, and which of them are on their way to another: docs/operating/pools.md.
 //!
 //! A plain value. One register holds the present one, and every change makes the next one of it; nothing
 //! here waits, asks or decides on its own.

@@ -1,5 +1,5 @@
 //! What AWS documents of each operation, asked over HTTP: errors, limits, paging, ranges, copies,
-//! checksums, links. Written from the documentation; `docs/s3.md` says which operation is tested where.
+//! checksums, links. Written from the documentation; `docs/clients/s3.md` says which operation is tested where.
 
 mod checksums;
 mod copies;

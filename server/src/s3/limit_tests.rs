@@ -1,4 +1,4 @@
-//! Tries each limit of docs/limits.md from both sides over HTTP: the largest value is accepted, and the next one gets a
+//! Tries each limit of docs/reference/limits.md from both sides over HTTP: the largest value is accepted, and the next one gets a
 //! refusal that names the limit.
 
 use base64::Engine;
@@ -12,7 +12,7 @@ use super::testing::TestRequest;
 use super::testing::administrator::{ROOT, Told, answer, put_sealed};
 use super::testing::world::{Response, World, crc32, world};
 
-const MANUAL: &str = include_str!("../../../docs/limits.md");
+const MANUAL: &str = include_str!("../../../docs/reference/limits.md");
 
 /// `what` is the first cell of the limit's row in the manual. `ask` sends a request of the given size.
 #[track_caller]

@@ -25,7 +25,7 @@ seccompProfile:
 tlsSecret: ""
 clusterDomain: cluster.local
 
-# Variables of docs/settings.md, as BASALT_SITE_REGION: eu-west-1
+# Variables of docs/reference/settings.md, as BASALT_SITE_REGION: eu-west-1
 environment: {}
 
 # A node takes half of its limit, unless BASALT_MEMORY says otherwise.

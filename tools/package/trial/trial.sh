@@ -1,5 +1,5 @@
 #!/bin/bash
-# Does what docs/install.md says, with the packages in /packages. `cargo xtask package --test` runs it in a Debian that
+# Does what docs/getting-started/install.md says, with the packages in /packages. `cargo xtask package --test` runs it in a Debian that
 # has just been made and booted, and has no network. Each check goes on from where the one before it ended.
 
 if [ "$(systemd-detect-virt)" != systemd-nspawn ] || [ ! -d /packages ]; then

@@ -43,7 +43,7 @@ pub(crate) struct Options {
     #[arg(long)]
     short: bool,
     /// Append the figures to benches/history.ndjson; with --beside also write the tables of
-    /// docs/performance.md and README.md
+    /// docs/reference/performance.md and README.md
     #[arg(long, conflicts_with_all = ["short", "server"])]
     record: bool,
     /// Only 4 directories (2+2) or only 16 (12+4)

@@ -66,7 +66,7 @@ pub(crate) struct Options {
     /// Only HTTP or only HTTPS
     #[arg(long, conflicts_with = "endpoint")]
     scheme: Option<Scheme>,
-    /// Put the table into docs/clients.md
+    /// Put the table into docs/clients/clients.md
     #[arg(long, conflicts_with_all = ["short", "only", "endpoint", "server", "drives", "scheme"])]
     record: bool,
 }

@@ -1,5 +1,5 @@
 //! `cargo xtask upgrade`: four nodes of the released server are replaced by this one under load, first to last, as
-//! docs/operations.md tells operators to. No request may fail ([`load`]), and nothing may be lost or come back.
+//! docs/operating/operations.md tells operators to. No request may fail ([`load`]), and nothing may be lost or come back.
 //!
 //! The story goes on when the writers have done all kinds of work in the state that it has reached, not after a time.
 //!
@@ -215,7 +215,7 @@ fn data_file(fleet: &Fleet, node: usize) -> PathBuf {
     fleet.drive(node, 0).join("basalt.data")
 }
 
-/// By every copy of their superblocks (docs/format.md).
+/// By every copy of their superblocks (docs/internals/format.md).
 fn all_have_format(fleet: &Fleet, format: u16) -> Result<bool> {
     for node in fleet.nodes() {
         let file = File::open(data_file(fleet, node))?;

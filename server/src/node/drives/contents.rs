@@ -95,7 +95,7 @@ impl<'a> Contents<'a> {
         } else if holds(MINIO_DIRECTORY) {
             Fault::new(
                 format!("it holds a MinIO drive ({MINIO_DIRECTORY}), which is not touched"),
-                "start on empty directories and copy the objects over: docs/migration.md says how",
+                "start on empty directories and copy the objects over: docs/getting-started/migration.md says how",
             )
         } else if let Some(below) = self.drive_below() {
             Fault::new(

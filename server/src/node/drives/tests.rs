@@ -43,7 +43,7 @@ fn foreign_directories_are_refused_and_left_alone() {
     let place = tempfile::tempdir().unwrap();
     for (name, entry, cause, remedy) in [
         ("photos", "holiday.jpg", "\"holiday.jpg\"", "empty"),
-        ("minio", ".minio.sys/format.json", "MinIO drive", "docs/migration.md"),
+        ("minio", ".minio.sys/format.json", "MinIO drive", "docs/getting-started/migration.md"),
         ("strange", "basalt.data/x", "\"basalt.data\"", "the file itself"),
         ("above", "d1/basalt.data", "\"d1\" in it is one", "as at their first start"),
     ] {

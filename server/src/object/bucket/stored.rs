@@ -1,4 +1,4 @@
-//! What the register of a bucket holds, byte by byte as in `docs/format.md`. A node of the first release takes a bucket
+//! What the register of a bucket holds, byte by byte as in `docs/internals/format.md`. A node of the first release takes a bucket
 //! that says more than its versioning for deleted, so nothing more is said until all are upgraded.
 
 use basalt_engine::record::Record;

@@ -1,4 +1,4 @@
-//! The key of one object, and the envelope in which it rests. Byte by byte in `docs/format.md`, "Encryption": kind (u8),
+//! The key of one object, and the envelope in which it rests. Byte by byte in `docs/internals/format.md`, "Encryption": kind (u8),
 //! the master key's name and the context (each with its length as u16), a salt of 32 bytes, the key under AES-256-GCM.
 //!
 //! Invariant: each envelope is closed with a key of its own, made of the salt, which also covers all that the envelope says.

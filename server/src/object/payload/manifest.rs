@@ -1,5 +1,5 @@
 //! The list of payloads of an object with more parts than a record holds, itself stored as a
-//! payload. Byte by byte in `docs/format.md`, "Manifest": magic, count (u32), length of the part
+//! payload. Byte by byte in `docs/internals/format.md`, "Manifest": magic, count (u32), length of the part
 //! table (u32), then the layouts as in a record, then the part table, then zeros up to a length that
 //! does not travel with records. The payload's own checksums protect it.
 

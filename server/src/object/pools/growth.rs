@@ -1,4 +1,4 @@
-//! How keys get to sets that were added to a deployment: the steps of docs/pools.md, "A move". Each may be
+//! How keys get to sets that were added to a deployment: the steps of docs/operating/pools.md, "A move". Each may be
 //! taken by any node, by several at once, and again; what is next follows from the assignment alone.
 
 use std::collections::{BTreeMap, BTreeSet};

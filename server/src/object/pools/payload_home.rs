@@ -1,4 +1,4 @@
-//! The second half of a move: payload follows the logs, and seals end (docs/pools.md, "Payload").
+//! The second half of a move: payload follows the logs, and seals end (docs/operating/pools.md, "Payload").
 //!
 //! A seal stands for the payloads of the record that it seals. They may be needed where the key lives: by its
 //! head, by an archive, by a part or an object made of parts. What is needed of them is written again on the

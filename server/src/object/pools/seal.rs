@@ -1,5 +1,5 @@
 //! The seal of a key's log that goes on in another set: a record that says what the head was, so that
-//! whoever meets it knows what the log begins with over there, and where that is (docs/pools.md, "Taking a
+//! whoever meets it knows what the log begins with over there, and where that is (docs/operating/pools.md, "Taking a
 //! log over").
 //!
 //! A seal has the payloads of the record that it seals. So the drives here keep and repair them as they did,

@@ -1,4 +1,4 @@
-//! Taking over the log of a key whose partition has moved here: docs/pools.md, "Taking a log over".
+//! Taking over the log of a key whose partition has moved here: docs/operating/pools.md, "Taking a log over".
 //!
 //! What is absent at home while a move is under way may still be at the source. Whoever only reads looks
 //! there. Whoever writes seals the log over there first, and has W drives of the new set learn what it

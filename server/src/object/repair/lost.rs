@@ -13,7 +13,7 @@
 //! returns, the version is read again, and a record that says so follows ([`Store::take_back`]).
 //!
 //! It has to be certain that nobody is still about to acknowledge the version. So all of this must hold
-//! (docs/protocol.md, "Lost"):
+//! (docs/internals/protocol.md, "Lost"):
 //! - every drive of the present map answers, as a member, and with that map: the shards that are
 //!   missing were on drives that may never return, or are given up;
 //! - the same record was found so under an older map already, and a newer one is installed since

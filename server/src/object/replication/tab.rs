@@ -1,5 +1,5 @@
 //! The tab of a version: whether it is a replica, which targets have it, and which are owed it. It rests among the
-//! metadata of its record, as `docs/format.md` says.
+//! metadata of its record, as `docs/internals/format.md` says.
 //!
 //! Invariant: a record has replication pending exactly while its tab names a target that is owed.
 

@@ -1,5 +1,5 @@
 //! What a record says in the place of payloads that are on a tier. It stands in the annex, which no change of a version
-//! loses. Byte by byte in `docs/format.md`, "Tiers".
+//! loses. Byte by byte in `docs/internals/format.md`, "Tiers".
 //!
 //! The payloads as they were stored, and behind them their manifest where they were several, are one row of packages under a
 //! key of its own. That is cut into parcels.

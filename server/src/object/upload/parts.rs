@@ -1,6 +1,6 @@
 //! What a completed upload remembers of its parts: numbers, sizes and checksums. It stands behind
 //! the checksums in the object's record, or in the manifest where there is one. Byte by byte in
-//! `docs/format.md`, "Part table": algorithm (u8, 0: none), zero (u8), count (u16), then for each
+//! `docs/internals/format.md`, "Part table": algorithm (u8, 0: none), zero (u8), count (u16), then for each
 //! part its number (u16), size (u64), and checksum, whose length the algorithm gives.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};

@@ -1,5 +1,5 @@
 //! The annex of a version at work: what it may be given, what keeps it from being removed, and how that changes.
-//! `docs/protocol.md`, "Versions", has the reasons.
+//! `docs/internals/protocol.md`, "Versions", has the reasons.
 //!
 //! Invariants: a write protects only a version with an id, and a null version is protected only in a bucket with object
 //! lock. A version whose protection was acknowledged is neither removed nor replaced while that lasts.

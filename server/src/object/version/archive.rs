@@ -1,5 +1,5 @@
 //! Versions that are not the head of their key: how they get into their archives, how they are found
-//! there, and how they end. `docs/protocol.md`, "Versions", has the reasons.
+//! there, and how they end. `docs/internals/protocol.md`, "Versions", has the reasons.
 //!
 //! The rule kept here: before anything is proposed in the slot after a head, the head is archived if it
 //! has to be kept, and what it says is removed is ended. So nobody who recovers that slot has anything

@@ -20,7 +20,7 @@ use crate::command::{self, repository};
 use crate::proc;
 
 const HISTORY: &str = "benches/history.ndjson";
-pub(super) const PERFORMANCE: &str = "docs/performance.md";
+pub(super) const PERFORMANCE: &str = "docs/reference/performance.md";
 pub(super) const README: &str = "README.md";
 const BEGIN: &str = "<!-- tables: written by `cargo xtask bench --record` -->";
 const END: &str = "<!-- end of tables -->";

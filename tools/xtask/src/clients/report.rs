@@ -1,5 +1,5 @@
 //! What the clients came to: checks as they happen, then a table with a row for each client and a
-//! column for each server, on the terminal and in `docs/clients.md`.
+//! column for each server, on the terminal and in `docs/clients/clients.md`.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use crate::command;
 use crate::verdict::Verdict;
 
-const PAGE: &str = "docs/clients.md";
+const PAGE: &str = "docs/clients/clients.md";
 const BEGIN: &str = "<!-- recorded by `cargo xtask clients --record` -->\n";
 const END: &str = "<!-- end of what is recorded -->\n";
 
