@@ -1,9 +1,9 @@
-//! What is promised of data: drives that a released server left are opened by this one, and all that it
-//! answered is answered again. `images/` has a folder for each format that was released, made by
-//! `cargo xtask images`; docs/format.md says what is promised.
+//! Tests format compatibility: this build opens drives written by earlier builds and returns the
+//! same responses. `images/` has a folder for each format, made by `cargo xtask images`;
+//! docs/internals/format.md states the guarantee.
 //!
-//! In `drives.tar.gz` stand the drives, in `answers.ndjson` what has to be read from them. The server was killed,
-//! with one drive behind the others, after a pool was added and a drive replaced.
+//! `drives.tar.gz` contains the drives and `answers.ndjson` the expected responses. The server was
+//! killed with one drive lagging, after a pool was added and a drive replaced.
 
 mod client;
 #[expect(dead_code, reason = "nothing is refused here")]
@@ -214,5 +214,33 @@ fn drives_of_released_servers_are_read_with_any_one_missing() {
             image.check(&format!("without drive {missing}"), &[]);
             running.stop();
         }
+    }
+}
+
+#[test]
+fn old_drives_get_the_current_notice_and_format_1_logs_its_upgrade() {
+    for folder in images() {
+        let is_upgrade = folder.ends_with("format-1");
+        let image = Image::unpack(&folder);
+        let running = image.serve();
+        let log = || fs::read_to_string(image.place.path().join("log")).expect("a log");
+        let logged_upgrade = || log().contains("all nodes are upgraded");
+        let has_notice = |drive: &&str| {
+            let files = fs::read_dir(image.place.path().join(drive)).expect("a drive");
+            let notices: Vec<String> = files
+                .map(|file| file.expect("a file").file_name().to_string_lossy().into_owned())
+                .filter(|name| name.starts_with("basalt.data-"))
+                .collect();
+            notices == ["basalt.data-holds-your-objects.txt"]
+        };
+        let is_done = |()| DRIVES.iter().all(has_notice) && (!is_upgrade || logged_upgrade());
+        let mut looks = (0..LOOKS.1).map(|_| std::thread::sleep(LOOKS.0));
+        assert!(looks.any(is_done), "{folder:?}: {}", log());
+        running.stop();
+        assert_eq!(logged_upgrade(), is_upgrade, "{folder:?}: {}", log());
+
+        // Neither name is reported as an unknown file.
+        image.serve().stop();
+        assert!(!log().contains("basalt.data-"), "{folder:?}: {}", log());
     }
 }

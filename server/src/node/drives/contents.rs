@@ -1,6 +1,7 @@
-//! What a directory holds, and whether this user may use it.
+//! Classifies a drive directory's contents and checks access to it.
 //!
-//! A directory with a data file is a drive whatever else stands in it, and no remedy here is to empty one.
+//! A directory with a data file is a drive regardless of its other files. No error here advises
+//! emptying a directory.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -38,7 +39,7 @@ impl<'a> Contents<'a> {
             let kind = entry.file_type().map_err(unreadable)?;
             match name.as_str() {
                 DATA_FILE if kind.is_file() => contents.has_data = true,
-                GIVEN_UP_FILE | notice::FILE if kind.is_file() => {}
+                GIVEN_UP_FILE | notice::FILE | notice::FORMER_FILE if kind.is_file() => {}
                 LOST_AND_FOUND => {}
                 _ if further_file_start(DATA_FILE, &name).is_some() => {
                     contents.further = Some(name)
@@ -50,7 +51,7 @@ impl<'a> Contents<'a> {
         Ok(contents)
     }
 
-    /// For somebody who is to write there.
+    /// The directory's state, requiring read and write access.
     pub(super) fn state(&self) -> Result<State, Fault> {
         self.state_for(Access::READ_OK | Access::WRITE_OK)
     }
@@ -79,10 +80,10 @@ impl<'a> Contents<'a> {
         Ok(State::Blank)
     }
 
-    /// Of what stands beside a data file.
+    /// A warning about unknown files beside the data file.
     pub(super) fn warning(&self) -> Option<String> {
         let (directory, strays) = (self.directory.display(), self.named_strays()?);
-        Some(format!("{directory} holds {strays} beside {DATA_FILE}: not ours, and left alone"))
+        Some(format!("{directory} holds {strays} beside {DATA_FILE}: not Basalt data, ignored"))
     }
 
     fn foreign(&self) -> Option<Fault> {
@@ -90,22 +91,23 @@ impl<'a> Contents<'a> {
         Some(if holds(DATA_FILE) {
             Fault::new(
                 format!("its {DATA_FILE:?} is a link or a directory, and not a file"),
-                "name the directory in which the file itself stands",
+                "name the directory that contains the file itself",
             )
         } else if holds(MINIO_DIRECTORY) {
             Fault::new(
                 format!("it holds a MinIO drive ({MINIO_DIRECTORY}), which is not touched"),
-                "start on empty directories and copy the objects over: docs/getting-started/migration.md says how",
+                "start on empty directories and copy the objects over; see \
+                 docs/getting-started/migration.md",
             )
         } else if let Some(below) = self.drive_below() {
             Fault::new(
-                format!("it is no drive itself, but {below:?} in it is one"),
+                format!("it is not a drive, but its subdirectory {below:?} is"),
                 "name the directories of the drives, as at their first start",
             )
         } else {
             Fault::new(
-                format!("it holds {}, which is not ours", self.named_strays()?),
-                "name an empty directory, or move what this one holds elsewhere",
+                format!("it holds {}, which is not Basalt data", self.named_strays()?),
+                "name an empty directory, or move this directory's contents elsewhere",
             )
         })
     }
@@ -130,7 +132,11 @@ impl<'a> Contents<'a> {
         let whose = fs::metadata(path).map_or_else(
             |_| String::new(),
             |found| {
-                format!(", which is user {}'s with mode {:04o}", found.uid(), found.mode() & 0o777)
+                format!(
+                    ", which is owned by user {} with mode {:04o}",
+                    found.uid(),
+                    found.mode() & 0o777
+                )
             },
         );
         let cause = format!("user {} may not use {}{whose}", geteuid().as_raw(), path.display());
@@ -138,19 +144,21 @@ impl<'a> Contents<'a> {
     }
 }
 
-/// The remedy for a place that is somebody else's. Numbers hold outside a container too, where names do not.
+/// The remedy for a permission error. It uses numeric ids, which unlike names are also valid
+/// outside a container.
 pub(super) fn handing_over(path: &Path) -> String {
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
     let shown = quoted(&path.to_string_lossy());
     match fs::metadata(path) {
         Ok(found) if found.uid() == user && found.mode() & 0o700 != 0o700 => {
-            format!("let its owner use it: chmod -R u+rwX {shown}")
+            format!("give its owner access: chmod -R u+rwX {shown}")
         }
         Ok(_) => {
             format!("if the server is to run as this user: chown -R {user}:{group} {shown}")
         }
         Err(_) => format!(
-            "let user {user} pass the directories above it, by chown or chmod; namei -l {shown} shows them"
+            "give user {user} search permission on the parent directories with chown or chmod; \
+             namei -l {shown} shows them"
         ),
     }
 }
