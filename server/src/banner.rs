@@ -1,4 +1,4 @@
-//! What a server prints once it serves: where it is, what it has, and lines to copy into a shell.
+//! The start-up banner: endpoints, drives, capacity and example client commands.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -51,7 +51,7 @@ pub fn text(config: &ServerConfig, memory: Budget) -> String {
     storage(&mut out, config);
     let _ = writeln!(
         out,
-        "Memory:     about {}, of which {} are for the index of each drive and {} for each core ({})",
+        "Memory:     about {}, including {} for each drive's index and {} for each core ({})",
         capacity::text(memory.bytes),
         capacity::text(memory.index_bytes),
         capacity::text(memory.core_bytes()),
@@ -185,7 +185,7 @@ fn outward_address() -> Option<IpAddr> {
     (!address.is_unspecified() && !address.is_loopback()).then_some(address)
 }
 
-/// As one word of a POSIX shell.
+/// Quotes `text` as one POSIX shell word.
 pub(crate) fn quoted(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+:@%".contains(&byte);
     if !text.is_empty() && text.bytes().all(plain) {

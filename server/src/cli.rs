@@ -1,8 +1,7 @@
-//! The command line: `basalt server`, the commands for drives, and those that tell of the program.
+//! The command line: `basalt server`, the drive commands and the documentation commands.
 //!
-//! Flags and their meaning are MinIO's where both have them. What is only accepted, so that an old
-//! command line works, says so when the server starts; what would silently mean something else is
-//! refused.
+//! Flags shared with MinIO have MinIO's meaning. Flags accepted only for compatibility are reported
+//! at start-up. Flags that would silently mean something else are rejected.
 
 use std::path::{Path, PathBuf};
 
@@ -31,7 +30,7 @@ pub struct Cli {
     pub global: Global,
 }
 
-/// Flags that stand before or after the subcommand.
+/// Flags that are accepted before or after the subcommand.
 #[derive(Args, Clone, Default, Debug)]
 pub struct Global {
     /// Log as JSON, one object per line
@@ -43,8 +42,8 @@ pub struct Global {
     /// Leave addresses and credentials out of the start-up information
     #[arg(long, global = true)]
     pub anonymous: bool,
-    /// Directory of public.crt and private.key; where they are, HTTPS is served in place of HTTP.
-    /// Further pairs stand in subdirectories [default: ~/.minio/certs]
+    /// Directory with public.crt and private.key; if they exist, the server uses HTTPS instead of
+    /// HTTP. Subdirectories may hold more pairs [default: ~/.minio/certs]
     #[arg(long, short = 'S', global = true, value_name = "DIR")]
     pub certs_dir: Option<PathBuf>,
 }
@@ -53,20 +52,20 @@ pub struct Global {
 pub enum Command {
     /// Serve objects from the drives of this node
     Server(Server),
-    /// Show what a stopped drive holds
+    /// Show the contents of a drive that is not in use
     Inspect(Inspect),
     /// Mark drives as lost and heal onto their empty replacements
     #[command(after_help = REPLACE_NOTES)]
     Replace(Replace),
-    /// Refuse environment files that systemd would misread
+    /// Check for environment files that systemd would misread
     CheckDefaults {
-        /// As /etc/default/basalt; those that are missing are passed over
+        /// Files such as /etc/default/basalt; missing files are skipped
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
     },
-    /// Print a script by which a shell completes commands and flags
+    /// Print a shell completion script
     Completion { shell: Shell },
-    /// Write the documents that are made from the program
+    /// Generate man pages or the settings reference
     #[command(subcommand, hide = true)]
     Manual(Manual),
     /// Print the version
@@ -83,25 +82,25 @@ pub enum Manual {
 
 #[derive(Args, Clone, Default, Debug)]
 pub struct Server {
-    /// Directories or block devices, one for each drive; of several nodes URLs, the same on each of them. {1...4}
-    /// stands for 1 to 4; each argument with such a range is a pool of its own, and arguments
-    /// without ranges are one pool together
+    /// One directory or block device per drive; for several nodes, the same list of URLs on every
+    /// node. {1...4} expands to 1 to 4. Each argument with a range is a separate pool; arguments
+    /// without ranges form one pool
     #[arg(value_name = "DIR")]
     pub drives: Vec<String>,
-    /// Where clients connect [default: :9000]
+    /// Listen address for S3 clients [default: :9000]
     #[arg(long, value_name = "HOST:PORT")]
     pub address: Option<String>,
-    /// Where the console listens; by default on a spare port
+    /// Listen address for the console [default: a free port]
     #[arg(long, value_name = "HOST:PORT")]
     pub console_address: Option<String>,
-    /// Where other nodes connect, if not where clients do; all nodes need the same port for it
+    /// Separate listen address for other nodes; all nodes must use the same port [default: the S3
+    /// address]
     #[arg(long, value_name = "HOST:PORT")]
     pub peer_address: Option<String>,
-    /// Accept drives on file systems that are not fit for data (tmpfs, overlay, NFS, FUSE), for a
-    /// trial
+    /// Accept drives on unsafe file systems (tmpfs, overlay, NFS, FUSE); for trials only
     #[arg(long)]
     pub allow_buffered: bool,
-    /// Go on with what a start has refused as a likely mistake; the refusal names the word
+    /// Start despite a check for a likely mistake; the error message names the check
     #[arg(long, value_name = "WORD", value_delimiter = ',')]
     pub confirm: Vec<Matter>,
     /// Flags of [`WITHOUT_EFFECT`] that were given.
@@ -114,7 +113,7 @@ pub struct Inspect {
     /// The drive's directory or block device
     #[arg(value_name = "DRIVE")]
     pub drive: PathBuf,
-    /// Only this object
+    /// Show only this object
     #[arg(long, value_name = "BUCKET/KEY")]
     pub key: Option<String>,
     /// Read everything and verify every checksum
@@ -124,18 +123,19 @@ pub struct Inspect {
 
 #[derive(Args, Clone, Debug)]
 pub struct Replace {
-    /// The empty directories or block devices of these drives, on this machine
+    /// Empty directories or block devices of the replacement drives on this machine
     #[arg(value_name = "DIR", required = true)]
     pub drives: Vec<PathBuf>,
 }
 
 const REPLACE_NOTES: &str = "\
-A drive that is exchanged is filled by itself. Where several are missing, or the server has just started,
-an empty directory may as well be one that is not mounted yet: the server waits, names it in its log, and
-asks for this command. The drive in each directory is then filled from the others, as far as these hold
-what it had. Should the old drive be found before that is done, put it back: it takes its place again.";
+The server heals a swapped drive automatically. If several drives are missing, or the server has
+just started, an empty directory may instead be a drive that is not mounted yet. The server then
+waits, logs the path and asks for this command. After the command, the server heals each new drive
+as far as the other drives hold its data. If you find the old drive before healing ends, put it
+back: it rejoins its erasure set.";
 
-/// MinIO's flags for tuning: accepted, with their value, and passed over.
+/// MinIO's tuning flags, which are accepted with their values and ignored.
 const WITHOUT_EFFECT: [&str; 14] = [
     "conn-user-timeout",
     "crossdomain-xml",
@@ -214,13 +214,13 @@ Examples:
   One drive:
     basalt server /mnt/data
 
-  Four drives, one set; with the default parity any two may fail:
+  Four drives in one erasure set; with the default parity, reads survive the loss of any two:
     basalt server /mnt/drive{{1...4}}
 
   Sixteen drives with parity 6:
     BASALT_STORAGE_CLASS_STANDARD=EC:6 basalt server /mnt/drive{{1...16}}
 
-  Four nodes with four drives each: this line on every one of them, with the same root user
+  Four nodes with four drives each; run this on every node, with the same root credentials:
     basalt server http://node{{1...4}}:9000/mnt/drive{{1...4}}
 
   With MinIO's unit and environment file (/etc/default/minio), unchanged:
@@ -229,15 +229,15 @@ Examples:
   A trial in a container, where nothing is kept:
     basalt server --allow-buffered /tmp/data{{1...4}}
 
-Environment (each as BASALT_NAME or MINIO_NAME; BASALT_ wins):
+Environment (each as BASALT_NAME or MINIO_NAME; BASALT_ takes precedence):
 {variables}
 MINIO_OPTS is for the unit file, which puts it on the command line; the server itself does not read
-it. Without ROOT_USER and ROOT_PASSWORD the first start makes both and keeps them in the file
-.basalt-root-NAME beside the first drive, where NAME is the name of its directory; several nodes,
-and a node whose first drive is in /dev, need to be given both.
+it. Without ROOT_USER and ROOT_PASSWORD, the first start generates both and stores them in the file
+.basalt-root-NAME beside the first drive, where NAME is the name of its directory. Both must be set
+for a deployment of several nodes, and for a node whose first drive is in /dev.
 
-Exit codes: 0 stopped as asked, 1 the machine is not as it has to be (a drive, a port, a file),
-2 the command line or the environment is wrong."
+Exit codes: 0 stopped on request, 1 problem with the machine (a drive, a port, a file),
+2 invalid command line or environment."
     )
 }
 

@@ -1,5 +1,5 @@
-//! What a node knows of the other nodes before it has spoken to any: who they are, which of them it
-//! is itself, and what it proves to them.
+//! Static cluster configuration: the node addresses, this node's index and the peer authentication
+//! key.
 
 use std::fmt::{self, Write as _};
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use crate::object::ClassParity;
 use crate::topology::Topology;
 use crate::topology::node_address::NodeAddress;
 
-/// Of two nodes or more.
+/// The configuration of a deployment of two or more nodes.
 #[derive(Clone)]
 pub struct Cluster {
     /// As the URLs name them, in the order that numbers them.
@@ -61,7 +61,7 @@ pub fn peer_key(access_key: &str, secret_key: &str) -> [u8; 32] {
     slow_key("basalt peer key", access_key, secret_key)
 }
 
-/// A key for `purpose` that only who knows the credentials can derive.
+/// Derives a key for `purpose` from the credentials with a deliberately slow function.
 pub(crate) fn slow_key(purpose: &str, access_key: &str, secret_key: &str) -> [u8; 32] {
     let salt = Sha256::new().chain_update(purpose).chain_update(access_key).finalize();
     let cost = argon2::Params::new(19 << 10, 2, 1, Some(32)).expect("within the function's limits");
@@ -72,8 +72,8 @@ pub(crate) fn slow_key(purpose: &str, access_key: &str, secret_key: &str) -> [u8
     key
 }
 
-/// Of a text of every seat, in order, and the parity of each set. Nodes that write another text, as
-/// those of a version that changes it, refuse each other.
+/// Hashes a text of every drive position, in order, and each set's parity. Nodes with different
+/// hashes reject each other, so the text must not change between releases.
 pub fn topology_hash(topology: &Topology, parity: &[ClassParity]) -> [u8; 32] {
     let mut text = format!("basalt topology 1, {} nodes\n", topology.nodes.len());
     for ((set, places), parity) in topology.sets().enumerate().zip(parity) {

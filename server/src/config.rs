@@ -1,5 +1,5 @@
-//! What the command line and the environment decide about a server, checked, with nothing left to
-//! interpret. [`Settings`] knows no drive yet; [`ServerConfig`] is what a node runs with.
+//! Validated server configuration from the command line and the environment. [`Settings`] is built
+//! before any drive is examined; [`ServerConfig`] is the complete configuration of a node.
 
 mod addresses;
 mod arguments;
@@ -32,7 +32,7 @@ use crate::users::{self, User};
 use crate::wrapping::WrappingKeys;
 use addresses::Addresses;
 
-/// Decided from text alone.
+/// The configuration before any drive is examined.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub topology: Topology,
@@ -205,10 +205,8 @@ fn warn_of_parity(topology: &Topology, parity: &[ClassParity], warnings: &mut Ve
         set.len() > 1 && (parity.standard == 0 || parity.reduced_redundancy == 0)
     };
     if topology.sets().zip(parity).any(unprotected) {
-        warnings.push(
-            "a storage class has parity 0: its objects are lost with the first drive that is"
-                .into(),
-        );
+        warnings
+            .push("a storage class has parity 0: a single drive failure loses its objects".into());
     }
     warnings.extend(crowded_node(topology, parity));
 }
@@ -218,13 +216,13 @@ fn crowded_node(topology: &Topology, parity: &[ClassParity]) -> Option<String> {
     if topology.nodes.len() < 2 {
         return None;
     }
-    topology.sets().zip(parity).enumerate().find_map(|(set, (places, parity))| {
+    topology.sets().zip(parity).zip(1usize..).find_map(|((places, parity), set)| {
         let of = |node| places.iter().filter(|place| place.node == node).count();
         let parity = usize::from(parity.standard);
         let node = places.iter().map(|place| place.node).find(|node| of(*node) > parity)?;
         Some(format!(
-            "{} has {} drives of set {set}, and objects do without {parity} at most: while it is down \
-             they cannot be read",
+            "{} has {} drives of set {set}, more than the parity of {parity}: objects cannot be \
+             read while that node is offline",
             topology.nodes[usize::from(node.0)],
             of(node)
         ))
@@ -233,8 +231,8 @@ fn crowded_node(topology: &Topology, parity: &[ClassParity]) -> Option<String> {
 
 fn no_credentials() -> Refusal {
     Refusal::usage(
-        "several nodes need to be given the root user",
-        "they know each other by its secret, and what one of them made the others would not know",
+        "a deployment of several nodes requires root credentials",
+        "nodes authenticate each other with the root secret, so a node cannot generate its own",
         "set BASALT_ROOT_USER and BASALT_ROOT_PASSWORD, the same on every node",
     )
 }
@@ -248,8 +246,8 @@ fn other_users(
         None => Ok(users),
         Some(root) => Err(Refusal::usage(
             format!("the user {} is also the root user", root.user),
-            "an access key belongs to one of them",
-            "give the user another name in the file of users",
+            "two users cannot share an access key",
+            "rename the user in the users file",
         )),
     }
 }
@@ -261,7 +259,7 @@ fn switch(environment: &Environment, name: &str, default: bool) -> Result<bool, 
         "on" | "true" | "1" => Ok(true),
         "off" | "false" | "0" => Ok(false),
         value => Err(Refusal::usage(
-            format!("{}={value} cannot be understood", variable.name),
+            format!("{}={value} is not valid", variable.name),
             "it is neither on nor off",
             "set it to on or off",
         )),
@@ -274,9 +272,9 @@ fn public_metrics(environment: &Environment) -> Result<bool, Refusal> {
         "public" => Ok(true),
         "jwt" => Ok(false),
         value => Err(Refusal::usage(
-            format!("{}={value} cannot be understood", variable.name),
+            format!("{}={value} is not valid", variable.name),
             "it is neither public nor jwt",
-            "set it to public to let anybody read metrics, or leave it unset",
+            "set it to public to serve metrics without authentication, or leave it unset",
         )),
     }
 }
@@ -287,7 +285,7 @@ fn public_url(environment: &Environment, warnings: &mut Vec<String>) -> PublicUr
     PublicUrl::parse(variable.value).unwrap_or_else(|| {
         let (name, value) = (variable.name, variable.value);
         warnings.push(format!(
-            "{name}={value} has no effect: it is no address; write it as https://s3.example.com"
+            "{name}={value} has no effect: it is not a URL; write it as https://s3.example.com"
         ));
         PublicUrl::default()
     })
@@ -297,8 +295,8 @@ fn domains(environment: &Environment) -> Result<Domains, Refusal> {
     let Some(variable) = environment.get("DOMAIN") else { return Ok(Domains::default()) };
     Domains::parse(variable.value).ok_or_else(|| {
         Refusal::usage(
-            format!("{}={} cannot be understood", variable.name, variable.value),
-            "it holds something that is no name of a domain",
+            format!("{}={} is not valid", variable.name, variable.value),
+            "it contains an invalid domain name",
             "write names separated by commas, without scheme or port: s3.example.com",
         )
     })
@@ -322,8 +320,8 @@ pub(crate) fn upload_rest(environment: &Environment) -> Result<UploadRest, Refus
         None => Ok(default),
         Some(variable) => parse_duration(variable.value).ok_or_else(|| {
             Refusal::usage(
-                format!("{}={} cannot be understood", variable.name, variable.value),
-                "it is no duration of a second or more",
+                format!("{}={} is not valid", variable.name, variable.value),
+                "it is not a duration of a second or more",
                 "write numbers with units h, m and s: 24h, or 1h30m",
             )
         }),

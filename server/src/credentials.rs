@@ -1,9 +1,10 @@
-//! The root user: from the environment, or made at the first start and kept in a file.
+//! The root credentials: read from the environment, or generated at the first start and stored in a
+//! file.
 //!
-//! The file is `.basalt-root-NAME` beside the first drive, NAME being the name of the drive's
-//! directory, of mode 0600. It is a shell fragment of two assignments, so an operator can source it
-//! and a unit file can name it as its environment file. It is never overwritten, and never made
-//! in /dev, where it would not outlast the next boot.
+//! The file is `.basalt-root-NAME` beside the first drive, where NAME is the drive directory's
+//! name, and has mode 0600. It contains two shell assignments, so it can be sourced or used as a
+//! unit's environment file. It is never overwritten, and never created in /dev, where a reboot
+//! would lose it.
 
 pub mod sealing;
 
@@ -82,13 +83,13 @@ pub fn from_environment(environment: &Environment, secrets: &Path) -> Result<Fou
     let (user, secret) = match (user, secret) {
         (None, None) => return Ok(Found { credentials: None, warnings }),
         (Some(user), None) => return Err(half(&user.name, "the secret is not")),
-        (None, Some(secret)) => return Err(half(&secret.name, "the name of the user is not")),
+        (None, Some(secret)) => return Err(half(&secret.name, "the user name is not")),
         (Some(user), Some(secret)) => (user, secret),
     };
     check(&user, &secret)?;
     if user.text == NOTORIOUS && secret.text == NOTORIOUS {
         warnings.push(format!(
-            "the root user is {NOTORIOUS} with the secret {NOTORIOUS}, which anybody tries first; \
+            "the root user is {NOTORIOUS} with the secret {NOTORIOUS}, a well-known default; \
              change it before others can reach this server"
         ));
     }
@@ -142,7 +143,7 @@ fn unusable_file(file: &Variable<'_>, cause: &str) -> Refusal {
 
 fn half(given: &str, missing: &str) -> Refusal {
     Refusal::usage(
-        "the root user is only half given",
+        "the root credentials are incomplete",
         format!("{given} is set, {missing}"),
         "set both BASALT_ROOT_USER and BASALT_ROOT_PASSWORD, or neither",
     )
@@ -164,15 +165,15 @@ fn check(user: &Text, secret: &Text) -> Result<(), Refusal> {
     }
     if user.text.contains(['=', ',']) {
         return Err(Refusal::usage(
-            format!("{} holds = or ,", user.name),
-            "both have a meaning in the header that clients send it in",
+            format!("{} contains = or ,", user.name),
+            "both characters are separators in the Authorization header",
             "choose a name without them",
         ));
     }
     Ok(())
 }
 
-/// The credentials of a node that was given none: those it made before, or new ones.
+/// Loads the credentials that this node generated earlier, or generates new ones.
 pub fn kept_or_made(drives: &[PathBuf]) -> Result<Credentials, Refusal> {
     // The drive that was named first then may be any of them now.
     let keeping = drives.iter().find(|drive| file_beside(drive).exists());
@@ -182,15 +183,18 @@ pub fn kept_or_made(drives: &[PathBuf]) -> Result<Credentials, Refusal> {
 fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, Refusal> {
     if device::is_meant(first_drive) && device::is_among_devices(first_drive) {
         return Err(Refusal::usage(
-            "the root user is not given",
-            format!("{} is a device, and no file beside it can keep one", first_drive.display()),
+            "the root credentials are not set",
+            format!(
+                "{} is a device, so generated credentials cannot be stored beside it",
+                first_drive.display()
+            ),
             "set BASALT_ROOT_USER and BASALT_ROOT_PASSWORD",
         ));
     }
     let path = file_beside(first_drive);
     let unusable = |error: &io::Error| {
         Refusal::machine(
-            format!("the root credentials in {} cannot be kept or read", path.display()),
+            format!("the root credentials in {} cannot be written or read", path.display()),
             error.to_string(),
             "make its directory writable for the user that the server runs as, or set \
              BASALT_ROOT_USER and BASALT_ROOT_PASSWORD",
@@ -210,16 +214,16 @@ fn kept_or_made_beside(first_drive: &Path) -> Result<Credentials, Refusal> {
             format!("the root credentials in {} are not private", path.display()),
             format!("its mode is {mode:04o}, so others on this machine can read the secret"),
             format!(
-                "chmod 600 {}; if others may have read it, delete it to have new ones made",
+                "chmod 600 {}; if others may have read it, delete it to generate new credentials",
                 path.display()
             ),
         ));
     }
     parse(&text, &path).map_err(|cause| {
         Refusal::machine(
-            format!("the root credentials in {} cannot be understood", path.display()),
+            format!("the root credentials in {} cannot be parsed", path.display()),
             cause,
-            "restore it, or delete it to have new credentials made",
+            "restore the file, or delete it to generate new credentials",
         )
     })
 }

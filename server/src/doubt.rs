@@ -1,13 +1,15 @@
-//! What can be served with, and is seldom what was meant. A first start asks about it by refusing, and `--confirm` answers.
+//! Checks for configurations that work but are probably mistakes. They fail a first start unless
+//! `--confirm` names them.
 //!
-//! A node that has drives is never stopped by a [`Doubt`]: it served so before, and has to come back after an upgrade.
+//! A [`Doubt`] never stops a node that has formatted drives: the node ran that way before and must
+//! restart after an upgrade.
 
 use clap::ValueEnum;
 
 use crate::environment::Environment;
 use crate::refusal::Refusal;
 
-/// What an operator can confirm.
+/// A check that the operator can override with `--confirm`.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Matter {
     Mounts,
@@ -18,12 +20,12 @@ pub enum Matter {
 }
 
 impl Matter {
-    /// The refusal, with the way around it.
+    /// Adds the `--confirm` hint to the error.
     pub fn unconfirmed(self, refusal: Refusal) -> Refusal {
         let word = self.to_possible_value().expect("none is skipped");
         let (remedy, word) = (&refusal.remedy, word.get_name());
         let remedy = format!(
-            "{remedy}. If it is meant as it is, say so: --confirm {word}, or BASALT_CONFIRM={word}"
+            "{remedy}. If this is intended, confirm it: --confirm {word}, or BASALT_CONFIRM={word}"
         );
         Refusal { remedy, ..refusal }
     }
@@ -35,23 +37,23 @@ pub struct Doubt {
     pub question: Refusal,
 }
 
-/// By the command line and by the environment.
+/// The checks confirmed on the command line or in the environment.
 pub fn confirmed(flags: &[Matter], environment: &Environment) -> Result<Vec<Matter>, Refusal> {
     let mut confirmed = flags.to_vec();
     let Some(variable) = environment.get("CONFIRM") else { return Ok(confirmed) };
     for word in variable.value.split([',', ' ']).filter(|word| !word.is_empty()) {
         confirmed.push(Matter::from_str(word, true).map_err(|_| {
             Refusal::usage(
-                format!("{}={} cannot be understood", variable.name, variable.value),
-                format!("`{word}` is nothing to confirm"),
-                "write the word that the refusal named; several are separated by commas",
+                format!("{}={} is not valid", variable.name, variable.value),
+                format!("`{word}` is not a check that can be confirmed"),
+                "use the word from the start-up error; separate several with commas",
             )
         })?);
     }
     Ok(confirmed)
 }
 
-/// Refuses a first start for what is not confirmed; of a later one it makes warnings.
+/// Fails a first start on an unconfirmed check. On later starts, returns warnings instead.
 pub fn weigh(
     doubts: Vec<Doubt>,
     confirmed: &[Matter],
@@ -60,7 +62,7 @@ pub fn weigh(
     let open = doubts.into_iter().filter(|doubt| !confirmed.contains(&doubt.matter));
     open.map(|Doubt { matter, question }| match is_first_start {
         true => Err(matter.unconfirmed(question)),
-        false => Ok(format!("{} It stays as it is, though {}", question.what, question.cause)),
+        false => Ok(format!("{} Starting anyway, although {}", question.what, question.cause)),
     })
     .collect()
 }

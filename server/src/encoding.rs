@@ -1,6 +1,7 @@
-//! From the bytes of a file that somebody saved to its text: UTF-8 or UTF-16, with or without a byte-order mark.
+//! Decodes text files: UTF-8 or UTF-16, with or without a byte-order mark.
 //!
-//! A legacy encoding is never guessed: which letter a byte means cannot be told, and it may stand in a secret.
+//! Legacy encodings are never guessed, because their bytes are ambiguous and may be part of a
+//! secret.
 
 use std::borrow::Cow;
 
@@ -10,7 +11,7 @@ pub(crate) const BYTE_ORDER_MARK: char = '\u{feff}';
 pub(crate) enum Undecodable {
     #[error("line {line} is not UTF-8, but perhaps Latin-1 or Windows-1252: save it as UTF-8")]
     Legacy { line: usize },
-    #[error("line {line} is not UTF-16, though the text begins as that: save it as UTF-8")]
+    #[error("line {line} is not UTF-16, although the file begins as UTF-16: save it as UTF-8")]
     Utf16 { line: usize },
 }
 

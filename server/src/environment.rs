@@ -1,7 +1,7 @@
-//! The environment variables of the server: which there are, and which value holds.
+//! The server's environment variables and their precedence.
 //!
-//! Each variable exists as `BASALT_NAME` and as `MINIO_NAME`; the first wins. A file that
-//! `CONFIG_ENV_FILE` names overrides the environment of the process. A blank value is no value.
+//! Each variable exists as `BASALT_NAME` and as `MINIO_NAME`; the first takes precedence. The file
+//! named by `CONFIG_ENV_FILE` overrides the process environment. A blank value counts as unset.
 
 pub mod file;
 mod value;
@@ -20,62 +20,56 @@ const PREFIXES: [&str; 2] = ["BASALT_", "MINIO_"];
 /// Names without prefix, and what each says in `--help`; three dots stand for the names of several settings. A variable
 /// that is neither listed here nor a setting's has no effect, and [`Environment::without_effect`] names it.
 pub const VARIABLES: &[(&str, &str)] = &[
-    ("ROOT_USER", "name of the root user, 3 characters or more"),
-    ("ROOT_PASSWORD", "its secret, 8 characters or more"),
-    ("ROOT_USER_FILE", "a file that holds the name (also looked up in /run/secrets)"),
-    ("ROOT_PASSWORD_FILE", "a file that holds the secret (likewise)"),
-    ("ROOT_USER_OLD", "the name before a change, for one start: seals users' secrets anew"),
-    ("ROOT_PASSWORD_OLD", "the secret before a change, likewise"),
-    (
-        "KMS_SECRET_KEY",
-        "NAME:KEY (32 bytes in base64): the master key, see docs/operating/encryption.md",
-    ),
-    ("KMS_SECRET_KEY_OLD", "the one before a change, for one start, likewise"),
-    ("KMS_AUTO_ENCRYPTION", "on: every new object is encrypted under the master key"),
-    ("USERS_FILE", "a JSON file of users beside root, see docs/operating/authorisation.md"),
-    ("IDENTITY_LDAP_…", "sign-in by a directory, see docs/operating/operations.md"),
-    ("IDENTITY_OPENID_…", "sign-in by OpenID Connect, see docs/operating/operations.md"),
-    ("BROWSER", "off leaves out the console, and sign-in by browsers: on"),
-    ("BROWSER_REDIRECT", "off sends no browser from the port of S3 to the console: on"),
-    ("BROWSER_REDIRECT_URL", "where browsers reach the console through a proxy"),
-    ("ACCESS_KEY", "deprecated form of ROOT_USER"),
-    ("SECRET_KEY", "deprecated form of ROOT_PASSWORD"),
-    ("ARGS", "directories, in place of those on the command line"),
-    ("VOLUMES", "the same, where ARGS is not set"),
-    ("ENDPOINTS", "the same, where VOLUMES is not set either"),
-    ("ADDRESS", "see --address"),
-    ("CONSOLE_ADDRESS", "see --console-address"),
-    ("PEER_ADDRESS", "see --peer-address"),
-    ("SITE_REGION", "region of the deployment; any region is accepted when it is not set"),
-    ("REGION", "older form of SITE_REGION"),
-    ("REGION_NAME", "the oldest form of SITE_REGION"),
-    ("SIGNATURE_V2", "off refuses what is signed by signature version 2: on"),
-    ("ERASURE_SET_DRIVE_COUNT", "drives in each set, in place of the size chosen by rule"),
-    ("STORAGE_CLASS_STANDARD", "parity of STANDARD, as EC:4"),
-    ("STORAGE_CLASS_RRS", "parity of REDUCED_REDUNDANCY, as EC:2"),
-    ("ALLOW_BUFFERED", "see --allow-buffered: on or off"),
-    ("CONFIRM", "see --confirm"),
-    ("DOMAIN", "domains below which a host's name is a bucket's, separated by commas"),
-    ("SERVER_URL", "where clients reach the server, for the addresses of objects in answers"),
-    ("TRUSTED_PROXIES", "networks of proxies whose X-Forwarded-For and -Proto count: none"),
-    ("API_CORS_ALLOW_ORIGIN", "origins that browsers may ask from, as https://*.example.com: *"),
-    ("API_STALE_UPLOADS_EXPIRY", "how long a multipart upload may rest: 24h"),
-    ("API_STALE_UPLOADS_CLEANUP_INTERVAL", "how often it is looked for those: 6h"),
-    ("CORES", "how many the node runs: one on each processor that it may use"),
-    ("MEMORY", "what the node takes, as 16GiB: half of the machine's"),
-    ("FILE_SIZE_MAX", "the largest data file of a drive: what its file system allows"),
-    ("SCRUB_BANDWIDTH", "MiB per second that are read of each drive to verify it, at most: 16"),
-    ("SCRUB_PASS", "how long it takes to verify everything on a drive, at least: 7d"),
-    ("HEAL_BITROTSCAN", "the same where SCRUB_PASS is not set: on, off, or months, as 12m"),
-    (
-        "AUDIT_WEBHOOK_…",
-        "where an account of each request is sent, see docs/operating/operations.md",
-    ),
-    ("LOGGER_WEBHOOK_…", "where warnings and errors of the log are sent, likewise"),
-    ("NOTIFY_WEBHOOK_…", "where events of buckets are sent, see docs/operating/events.md"),
-    ("PROMETHEUS_AUTH_TYPE", "public lets anybody read metrics"),
-    ("CONFIG_ENV_FILE", "a file of NAME=VALUE lines that override the environment"),
-    ("LOG", "what to log: error, warn, info, debug, trace, or a filter by module"),
+    ("ROOT_USER", "Root user name, at least 3 characters"),
+    ("ROOT_PASSWORD", "Root secret, at least 8 characters"),
+    ("ROOT_USER_FILE", "File with the root user name (also looked up in /run/secrets)"),
+    ("ROOT_PASSWORD_FILE", "File with the root secret (also looked up in /run/secrets)"),
+    ("ROOT_USER_OLD", "Previous root user name; set for one start to re-encrypt users' secrets"),
+    ("ROOT_PASSWORD_OLD", "Previous root secret; set together with ROOT_USER_OLD"),
+    ("KMS_SECRET_KEY", "Master key as NAME:KEY (32 bytes, base64); docs/operating/encryption.md"),
+    ("KMS_SECRET_KEY_OLD", "Previous master key; set for one start after a change"),
+    ("KMS_AUTO_ENCRYPTION", "`on` encrypts every new object under the master key"),
+    ("USERS_FILE", "JSON file of additional users; see docs/operating/authorisation.md"),
+    ("IDENTITY_LDAP_…", "LDAP sign-in; see docs/operating/identity-providers.md"),
+    ("IDENTITY_OPENID_…", "OpenID Connect sign-in; see docs/operating/identity-providers.md"),
+    ("BROWSER", "`off` disables the console and browser sign-in [default: on]"),
+    ("BROWSER_REDIRECT", "Redirect browsers from the S3 port to the console [default: on]"),
+    ("BROWSER_REDIRECT_URL", "Public URL of the console behind a proxy"),
+    ("ACCESS_KEY", "Deprecated name of ROOT_USER"),
+    ("SECRET_KEY", "Deprecated name of ROOT_PASSWORD"),
+    ("ARGS", "Drives; overrides those on the command line"),
+    ("VOLUMES", "Drives, if ARGS is not set"),
+    ("ENDPOINTS", "Drives, if neither ARGS nor VOLUMES is set"),
+    ("ADDRESS", "See --address"),
+    ("CONSOLE_ADDRESS", "See --console-address"),
+    ("PEER_ADDRESS", "See --peer-address"),
+    ("SITE_REGION", "Region of the deployment [default: accept any region]"),
+    ("REGION", "Older name of SITE_REGION"),
+    ("REGION_NAME", "Oldest name of SITE_REGION"),
+    ("SIGNATURE_V2", "`off` rejects requests signed with Signature Version 2 [default: on]"),
+    ("ERASURE_SET_DRIVE_COUNT", "Drives per erasure set [default: chosen automatically]"),
+    ("STORAGE_CLASS_STANDARD", "Parity of STANDARD, such as EC:4"),
+    ("STORAGE_CLASS_RRS", "Parity of REDUCED_REDUNDANCY, such as EC:2"),
+    ("ALLOW_BUFFERED", "`on` or `off`; see --allow-buffered"),
+    ("CONFIRM", "See --confirm"),
+    ("DOMAIN", "Comma-separated domains for virtual-hosted-style requests"),
+    ("SERVER_URL", "Public URL of the server, used for object URLs in responses"),
+    ("TRUSTED_PROXIES", "Networks whose X-Forwarded-For and -Proto are trusted [default: none]"),
+    ("API_CORS_ALLOW_ORIGIN", "Allowed CORS origins, such as https://*.example.com [default: *]"),
+    ("API_STALE_UPLOADS_EXPIRY", "Idle time until a multipart upload is aborted [default: 24h]"),
+    ("API_STALE_UPLOADS_CLEANUP_INTERVAL", "Interval between scans for idle uploads [default: 6h]"),
+    ("CORES", "Number of worker threads [default: one per available CPU]"),
+    ("MEMORY", "Memory budget, such as 16GiB [default: half of the machine's memory]"),
+    ("FILE_SIZE_MAX", "Maximum size of a drive's data file [default: file system limit]"),
+    ("SCRUB_BANDWIDTH", "Maximum scrub read rate per drive, in MiB/s [default: 16]"),
+    ("SCRUB_PASS", "Minimum duration of a full scrub of a drive [default: 7d]"),
+    ("HEAL_BITROTSCAN", "Used if SCRUB_PASS is not set: `on`, `off`, or months, such as 12m"),
+    ("AUDIT_WEBHOOK_…", "Targets for audit entries; see docs/operating/logging.md"),
+    ("LOGGER_WEBHOOK_…", "Targets for logged warnings and errors; see docs/operating/logging.md"),
+    ("NOTIFY_WEBHOOK_…", "Targets for bucket notifications; see docs/operating/events.md"),
+    ("PROMETHEUS_AUTH_TYPE", "`public` serves metrics without authentication"),
+    ("CONFIG_ENV_FILE", "File of NAME=VALUE lines that override the environment"),
+    ("LOG", "Log level (error, warn, info, debug, trace) or a filter by module"),
 ];
 
 /// Variables that unit files and images set and that have nothing to tell a server: no warning.
@@ -116,8 +110,8 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Takes what concerns the server from the variables of the process, and reads the file that
-    /// `CONFIG_ENV_FILE` names. A file that is missing is passed over.
+    /// Reads the server's variables from the process and from the file named by `CONFIG_ENV_FILE`.
+    /// A missing file is ignored.
     pub fn load(process: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, Refusal> {
         let mut environment = Self::default();
         for (name, value) in process {
@@ -170,28 +164,28 @@ impl Environment {
         Ok(())
     }
 
-    /// The value with all that stood around it.
+    /// The raw value, including surrounding quotes, spaces and comments.
     pub fn literal<'a>(&'a self, variable: &Variable<'a>) -> &'a str {
         self.values.get(&variable.name).map_or(variable.value, |given| &given.literal)
     }
 
-    /// Adds to a refusal that names a variable of the file in which line that stands.
+    /// Adds the file and line number to an error about a variable from the environment file.
     pub fn locate(&self, refusal: Refusal) -> Refusal {
         let mut words = refusal.what.split([' ', '=']);
         let Some(line) = words.find_map(|word| self.values.get(word)?.line) else { return refusal };
         Refusal { cause: format!("{} (line {line} of {})", refusal.cause, self.file), ..refusal }
     }
 
-    /// Of secrets that are in effect and look as if they had more than was meant.
+    /// Reports secrets in effect that seem to contain unintended characters.
     pub fn doubts(&self) -> impl Iterator<Item = Doubt> {
         self.values.iter().filter_map(|(name, given)| {
             let bare = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))?;
             let is_in_effect = is_known(bare) && self.get(bare)?.name == *name;
             let oddity = given.oddity.filter(|_| is_in_effect)?;
             let question = self.locate(Refusal::usage(
-                format!("is {name} meant as it stands?"),
-                format!("it {oddity}, which counts as part of it"),
-                "take that off where the variable is set",
+                format!("is the value of {name} intended?"),
+                format!("it {oddity}, which counts as part of the value"),
+                "remove the extra characters where the variable is set",
             ));
             Some(Doubt { matter: Matter::Secrets, question })
         })
@@ -203,8 +197,8 @@ impl Environment {
         PREFIXES.iter().find_map(|prefix| self.exact(prefix, name)).or_else(|| self.below(name))
     }
 
-    /// This environment, and below it what holds where it says nothing: names without prefix, what each is called in
-    /// messages, and values.
+    /// Returns this environment with fallbacks for unset variables. Each is a name without prefix,
+    /// a name for messages and a value.
     pub fn over<'a>(&self, below: impl Iterator<Item = (String, String, &'a str)>) -> Self {
         let below = below.map(|(name, called, value)| (name, (called, value.to_owned())));
         Self { below: below.collect(), ..self.clone() }
@@ -233,7 +227,7 @@ impl Environment {
         self.home.as_ref()
     }
 
-    /// What systemd keeps for this service.
+    /// The systemd state directory of this service.
     pub fn state_directory(&self) -> Option<&PathBuf> {
         self.state_directory.as_ref()
     }

@@ -1,6 +1,6 @@
-//! `basalt inspect`: what a stopped drive holds. Nothing is written.
+//! `basalt inspect`: a read-only report on a drive that is not in use.
 //!
-//! Ends with an error where something is wrong with the drive, so that scripts notice.
+//! The command fails if the drive has a problem, so that scripts can detect it.
 
 mod report;
 
@@ -59,10 +59,10 @@ pub fn run(inspect: &Inspect) -> Result<(), Refusal> {
         return Ok(());
     }
     Err(Refusal::machine(
-        format!("{} is not as it should be", inspect.drive.display()),
+        format!("inspection found problems on {}", inspect.drive.display()),
         answer.wrong.join("; "),
-        "the drive was not touched. What is missing here is rebuilt from the other drives: start \
-         the server with it",
+        "the drive was not modified. Start the server with it to heal the missing data from the \
+         other drives",
     ))
 }
 
@@ -96,7 +96,7 @@ fn ask(question: Question) -> Result<Answer, Refusal> {
     let running = running.map_err(|error| refused(error.to_string()))?;
     let answer = receiver.recv();
     running.join().map_err(|failure| refused(failure.to_string()))?;
-    let answer = answer.map_err(|_| refused("the reader gave no answer".to_owned()))?;
+    let answer = answer.map_err(|_| refused("the reader thread returned no result".to_owned()))?;
     answer.map_err(|error| match error {
         basalt_engine::Error::LaterFormat { .. } => {
             Refusal::machine(what.clone(), error.to_string(), "inspect it with that release")
@@ -129,7 +129,7 @@ async fn read(runtime: &GlommioRuntime, question: &Question) -> basalt_engine::R
         ));
     }
     match inspection.damage() {
-        Some(damage) => answer.wrong.push(format!("it lost something that it once held: {damage}")),
+        Some(damage) => answer.wrong.push(format!("the drive has lost stored data: {damage}")),
         None => read?,
     }
     Ok(answer)
@@ -193,17 +193,16 @@ async fn describe_object<S: Storage>(
     let name = format!("{}/{}", target.bucket, target.key);
     if current.is_none() && !found.is_empty() {
         answer.text.push_str(
-            "The record of the bucket is not on this drive: these are the keys of that name in \
-             any bucket.\n",
+            "The bucket's record is not on this drive; showing keys of that name in any bucket.\n",
         );
     }
     if found.is_empty() {
-        answer.text.push_str(&format!("{name}: this drive knows nothing of it\n"));
+        answer.text.push_str(&format!("{name}: not found on this drive\n"));
     }
     let position = inspection.superblock().position;
     for (key, digest) in found {
         let name = match key.space() {
-            Keyspace::Versions => format!("{name} (a former version)"),
+            Keyspace::Versions => format!("{name} (a noncurrent version)"),
             _ => name.clone(),
         };
         let records = digest.slots.iter().filter_map(|slot| slot.accepted.as_ref());

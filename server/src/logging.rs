@@ -1,5 +1,4 @@
-//! Logs for operators, on standard error: what happened, to which drive or set, what to do. The last lines are kept
-//! for those who ask for them from elsewhere ([`recent`]).
+//! Sets up logging to standard error. [`recent`] keeps the latest lines for remote readers.
 
 mod escaping;
 mod recent;
@@ -36,7 +35,7 @@ pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), Refusal> {
     result
 }
 
-/// What this thread logs while it does that, among what other tests do.
+/// Captures this thread's log output during `work`, isolated from other tests.
 #[cfg(test)]
 pub(crate) fn during(work: impl FnOnce()) -> String {
     let after = |number| since(number, basalt_engine::units::DeploymentId(0), "node");
@@ -51,7 +50,7 @@ fn default_filter() -> EnvFilter {
 
 fn unclear(filter: &Variable<'_>, cause: &str) -> Refusal {
     Refusal::usage(
-        format!("{}={} is not a filter for logs", filter.name, filter.value),
+        format!("{}={} is not a valid log filter", filter.name, filter.value),
         cause,
         "set it to error, warn, info, debug or trace, or to levels by module such as \
          info,basalt_engine=debug",

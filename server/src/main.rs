@@ -1,4 +1,4 @@
-//! The `basalt` binary: reads the command line, and says why when it cannot do as asked.
+//! The `basalt` binary: parses the command line, runs the command and reports errors.
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
@@ -79,7 +79,7 @@ fn start_again(program: io::Result<PathBuf>) -> Refusal {
         Err(error) => error,
     };
     let remedy = "start it by hand";
-    Refusal::machine("the server was to restart, and has stopped", error.to_string(), remedy)
+    Refusal::machine("the server stopped and could not restart", error.to_string(), remedy)
 }
 
 fn report(refusal: &Refusal, json: bool) {

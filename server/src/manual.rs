@@ -1,5 +1,5 @@
-//! What the program writes about itself: completion for shells, man pages, and the reference of its settings. All of it
-//! comes from the tables that the server goes by, so none can say anything else.
+//! Generates shell completions, man pages and the settings reference from the tables that the
+//! server uses, so they cannot diverge from it.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -18,8 +18,8 @@ const FLAGS: &str = "\
 
 <!-- Made by `basalt manual settings > docs/reference/settings.md`; a test compares the two. -->
 
-A flag wins over its variable, and a variable over what `mc admin config set` has stored. Drives are the exception: those of the
-environment win over those of the command line. [install.md](install.md#environment-files) says how files of variables are read.
+A flag overrides its variable, and a variable overrides a value stored by `mc admin config set`. Drives are the exception: the
+environment overrides the command line. [Install](../getting-started/install.md#environment-files) describes environment files.
 
 ## Flags of `basalt server`
 
@@ -30,7 +30,7 @@ environment win over those of the command line. [install.md](install.md#environm
 const ENVIRONMENT: &str = "
 ## Environment
 
-Each is read as `BASALT_NAME` and as `MINIO_NAME`; the first wins. A value behind a last colon is the default. The log names
+Each variable is read as `BASALT_NAME` and as `MINIO_NAME`; the first takes precedence. The log names
 variables that are set and have no effect.
 
 | variable | |
@@ -38,9 +38,9 @@ variables that are set and have no effect.
 ";
 
 const STORED: &str = "
-## Settings that change while it runs
+## Runtime settings
 
-`mc admin config set ALIAS SUBSYSTEM KEY=VALUE` stores them for all nodes ([operations.md](operations.md#settings)).
+`mc admin config set ALIAS SUBSYSTEM KEY=VALUE` stores these settings for all nodes ([Administration](../operating/administration.md#settings)).
 ";
 
 pub fn print_completion(shell: Shell) {
@@ -60,7 +60,7 @@ pub fn print_settings() {
 
 pub fn write_pages(directory: &Path) -> Result<(), Refusal> {
     clap_mangen::generate_to(cli::command(), directory).map_err(|error| {
-        let what = format!("no man pages can be written into {}", directory.display());
+        let what = format!("cannot write man pages to {}", directory.display());
         Refusal::machine(what, error.to_string(), "name a directory that this user may write to")
     })
 }
@@ -78,7 +78,7 @@ fn settings() -> String {
     let mut page = FLAGS.to_owned();
     page.extend(shown.into_iter().filter(|flag| flag.get_id() != "help").map(flag_row));
     let hidden = hidden.into_iter().filter_map(Arg::get_long).map(|name| format!("--{name}"));
-    page += &sentence("Flags of MinIO that are accepted and have no effect", hidden);
+    page += &sentence("MinIO flags that are accepted and have no effect", hidden);
     page += ENVIRONMENT;
     page.extend(VARIABLES.iter().map(|(name, meaning)| row(&[&code(name), meaning])));
     page += STORED;
@@ -99,7 +99,10 @@ fn section(subsystem: &'static Subsystem) -> String {
     let Subsystem { name, description, settings } = subsystem;
     let mut text = format!("\n### `{name}`: {description}\n");
     if subsystem.has_targets() {
-        let _ = writeln!(text, "\nSeveral are `{name}:NAME`, and their variables end in `_NAME`.");
+        let _ = writeln!(
+            text,
+            "\nName additional targets `{name}:NAME`; their variables end in `_NAME`."
+        );
     }
     let (here, others): (Vec<&Setting>, Vec<_>) = settings.iter().partition(|one| one.has_effect());
     if !here.is_empty() {
@@ -118,7 +121,7 @@ fn section(subsystem: &'static Subsystem) -> String {
         text += &row(&[&keys.join(", "), alike[0].description]);
     }
     let fixed = fixed.iter().map(|one| format!("{}={}", one.key, one.usual));
-    text + &sentence("No other value is possible", fixed)
+    text + &sentence("Fixed values", fixed)
 }
 
 fn sentence(about: &str, names: impl Iterator<Item = String>) -> String {

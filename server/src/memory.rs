@@ -1,7 +1,8 @@
-//! How much memory this process takes: half of what there is, or what an operator gives it, and how that is divided.
+//! The process's memory budget and its division. The default is half of the available memory.
 //!
-//! Invariant: the shares never add up to more than the budget. The process, each drive and each core need a least
-//! amount; where there is too little for all cores, fewer are used, and what is too little for one is refused.
+//! Invariant: the shares never exceed the budget. The process, each drive and each core need a
+//! minimum. If the budget is too small for all cores, fewer are used; a budget too small for one
+//! core is rejected.
 
 use std::fs;
 use std::path::Path;
@@ -30,7 +31,7 @@ const CORE_BYTES_MIN: u64 = ARENA_BYTES_MIN / 4 * CORE_QUARTERS;
 /// Share of what is there beyond the least that goes to cores; the rest is for indexes.
 const CORES_OF_SPARE: u64 = 2;
 
-/// What the process takes.
+/// The memory budget of the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Budget {
     pub bytes: u64,
@@ -43,7 +44,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Of a node with so many processors and drives, which was `given` so much.
+    /// Divides the `given` or default budget among `cores` and `drives`.
     pub(crate) fn of(given: Option<u64>, cores: u16, drives: usize) -> Result<Self, Refusal> {
         let (cores, drives) = (u64::from(cores.max(1)), drives.max(1) as u64);
         let bytes = given.unwrap_or_else(|| match available_bytes() {
@@ -55,7 +56,7 @@ impl Budget {
             Refusal::usage(
                 format!("BASALT_MEMORY is {}, which is too little", capacity::text(bytes)),
                 format!("with {drives} drive(s) this node needs {one} MiB, and {all} MiB to use all cores"),
-                format!("set it to {one}MiB or more, or leave it out for half of the machine's"),
+                format!("set it to {one}MiB or more, or unset it to use half of the machine's memory"),
             )
         })
     }
@@ -70,17 +71,17 @@ impl Budget {
         Some(Self { bytes, cores: cores as u16, arena_bytes: 4 * quarter, index_bytes })
     }
 
-    /// All that one core takes.
+    /// The total budget of one core.
     pub fn core_bytes(&self) -> u64 {
         self.arena_bytes / 4 * CORE_QUARTERS
     }
 
-    /// Of that, what its requests hold, apart from object data.
+    /// The part of a core's budget for requests, excluding object data.
     pub fn request_bytes(&self) -> u64 {
         self.arena_bytes / 4 * REQUESTS_QUARTERS
     }
 
-    /// Of that, what its connections buffer.
+    /// The part of a core's budget for connection buffers.
     pub fn connections_bytes(&self) -> u64 {
         self.arena_bytes / 4 * CONNECTIONS_QUARTERS
     }
@@ -90,7 +91,7 @@ fn least_bytes(cores: u64, drives: u64) -> u64 {
     PROCESS_BYTES + cores * CORE_BYTES_MIN + drives * (DRIVE_BYTES + INDEX_BYTES_MIN)
 }
 
-/// What the operator gives the node.
+/// The budget that the operator has configured, if any.
 pub(crate) fn given(environment: &Environment) -> Result<Option<u64>, Refusal> {
     let Some(variable) = environment.get("MEMORY") else { return Ok(None) };
     parse(variable.value).map(Some).ok_or_else(|| refuse(&variable))
@@ -98,9 +99,9 @@ pub(crate) fn given(environment: &Environment) -> Result<Option<u64>, Refusal> {
 
 fn refuse(variable: &Variable<'_>) -> Refusal {
     Refusal::usage(
-        format!("{}={} cannot be understood", variable.name, variable.value),
-        "it is no amount of memory",
-        "write it as 16GiB, or leave it out for half of the machine's",
+        format!("{}={} is not valid", variable.name, variable.value),
+        "it is not a memory size",
+        "write it as 16GiB, or unset it to use half of the machine's memory",
     )
 }
 

@@ -1,8 +1,8 @@
-//! A node: the drives of this machine, the cores that own them, and the S3 endpoint on every core.
+//! Runs a node: this machine's drives, the cores that own them, and the S3 endpoint on every core.
 //!
-//! Start: examine every drive's place, form what is new (everything at the first start, later a pool that
-//! was added), start the cores, open the drives on their owners, listen. Stop: take no more connections,
-//! let requests finish, close the drives. `owners` says which core has which drive.
+//! Start-up examines every drive location, formats new drives (all at the first start, later those
+//! of an added pool), starts the cores, opens each drive on its owning core, and listens. Shutdown
+//! stops accepting connections, lets requests finish and closes the drives.
 
 mod admission;
 mod alone;
@@ -103,7 +103,7 @@ const QUEUE_MESSAGES: usize = 16 * 1024;
 const ADDRESS_LOOKS: u32 = 200;
 const ADDRESS_LOOK: Duration = Duration::from_millis(20);
 
-/// A place for a drive, by the node it is on.
+/// A drive position, on this node or on another.
 #[derive(Clone, Debug)]
 pub enum Seat {
     Here(Drive),
@@ -166,11 +166,11 @@ pub enum StartFailure {
     Formation(#[from] formation::Refusal),
     #[error("drive {drive}: {error}")]
     Drive { drive: String, error: Error },
-    #[error("{address} cannot be listened on: {reason}")]
+    #[error("cannot listen on {address}: {reason}")]
     Address { address: SocketAddr, reason: String },
     #[error(transparent)]
     CoreFailed(#[from] basalt_engine::runtime::CoreFailure),
-    #[error("signals cannot be taken: {0}")]
+    #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
 }
 
@@ -221,7 +221,7 @@ pub fn run(
     Ok(ending.ended())
 }
 
-/// What the cores are given at the start. On the way of a request only the queues are used.
+/// Start-up state shared by all cores. The request path uses only the queues.
 struct Shared {
     config: NodeConfig,
     plan: Plan,
@@ -244,7 +244,7 @@ struct Shared {
     ending: Ending,
 }
 
-/// What one core receives by.
+/// The receiving ends of one core's queues.
 struct Inlets {
     envelopes: Inlet<Envelope>,
     stop: Inlet<Stop>,
@@ -446,6 +446,6 @@ fn open_door<F: Future<Output = ()> + Clone + 'static>(
 /// Waits for SIGTERM or SIGINT and tells every core.
 async fn await_signal(runtime: &GlommioRuntime, shared: &Shared) {
     shared.signals.arrived(runtime).await;
-    tracing::info!("stopping: requests under way are finished first");
+    tracing::info!("stopping: waiting for requests in flight");
     stopping::tell_all(&shared.stops, shared.config.cores, Stop::Begun);
 }

@@ -1,9 +1,9 @@
-//! Why a start does not happen, for the operator: what, why, and what to do about it.
+//! The error type of start-up and commands: what failed, the cause and the remedy.
 
 use std::fmt;
 use std::process::ExitCode;
 
-/// What kind of refusal it is, as the exit code tells scripts.
+/// The error category, which determines the exit code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// The machine is not as the command line says: a drive, a port, a file. Trying again after

@@ -1,9 +1,9 @@
-//! `basalt replace`: the operator's word that the drives are gone for good that stood in these places.
+//! `basalt replace`: marks the previous drives at the given locations as permanently lost.
 //!
-//! The word is a file in the empty directory. So it holds for this drive alone, reaches the server whether or
-//! not that runs or can serve, needs no more rights than the directory itself, and is hidden as soon as the
-//! drive's own file system is mounted there after all. The server removes it when a drive is opened there.
-//! On an empty block device the word is one block, which goes when the device is formatted.
+//! The marker is a file in the empty directory. It therefore applies to that drive only, works
+//! whether or not the server runs or can serve, needs only the directory's permissions, and is
+//! hidden if the drive's file system is mounted after all. The server removes it when it opens a
+//! drive there. On an empty block device the marker is one block, which formatting erases.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -28,13 +28,14 @@ pub fn run(replace: &Replace) -> Result<(), Refusal> {
             }),
         };
         given_up.map_err(|fault| {
-            let what = format!("{} cannot be given to a new drive", place.display());
+            let what = format!("{} cannot be used for a replacement drive", place.display());
             Refusal::machine(what, fault.cause, fault.remedy)
         })?;
         // Who reads no more has seen enough.
         let _ = writeln!(
             io::stdout().lock(),
-            "{}: the drive that stood here is given up; the server fills a new one from the others",
+            "{}: the previous drive is marked as lost; the server heals its replacement from \
+             the other drives",
             place.display()
         );
     }
@@ -45,7 +46,7 @@ fn give_up(directory: &Path) -> io::Result<()> {
     let mut file = File::create(directory.join(GIVEN_UP_FILE))?;
     writeln!(
         file,
-        "The drive that stood here is gone for good. The server may put a new one here."
+        "The previous drive is marked as lost. The server may format a replacement here."
     )?;
     file.sync_all()?;
     File::open(directory)?.sync_all()

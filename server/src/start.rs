@@ -1,4 +1,5 @@
-//! From settings to a running node: looks at the machine, and makes what a first start makes.
+//! Starts a node from its settings: examines the machine, and creates the directories and
+//! credentials of a first start.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::topology::this_node::{self, Listening};
 use crate::topology::{Place, Topology};
 use crate::{banner, credentials, doubt, memory, s3};
 
-/// Finds out which node this is, examines its drives and settles the root user. What an operator should know goes to the log.
+/// Identifies this node, examines its drives and resolves the root credentials. Logs any warnings.
 pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
@@ -179,24 +180,26 @@ fn refusal_of(failure: StartFailure) -> Refusal {
             cause,
             "give the process more memory, processors or open files, as the cause says",
         ),
-        StartFailure::Formation(refusal) => {
-            Refusal::machine("the drives are no deployment", cause, formation_remedy(&refusal))
-        }
+        StartFailure::Formation(refusal) => Refusal::machine(
+            "the drives do not match the formatted layout",
+            cause,
+            formation_remedy(&refusal),
+        ),
         StartFailure::Drive { drive, error: Error::Refused { reason, remedy, .. } } => {
             Refusal::machine(format!("{drive} cannot be formatted"), reason, remedy)
         }
         StartFailure::Drive { drive, error } => Refusal::machine(
             format!("{drive} cannot be formatted"),
             error.to_string(),
-            "check the drive and its file system (dmesg tells of device errors)",
+            "check the drive and its file system (see dmesg for device errors)",
         ),
         StartFailure::Address { address, .. } => Refusal::machine(
-            format!("nothing can be served on {address}"),
+            format!("cannot serve on {address}"),
             cause,
-            "stop what uses the port, or choose another address with --address",
+            "stop the process that uses the port, or choose another address with --address",
         ),
         StartFailure::CoreFailed(_) => Refusal::machine(
-            "the node stopped by itself",
+            "the node stopped unexpectedly",
             cause,
             "this is a defect: start it again, and report the log lines before this one",
         ),
@@ -211,34 +214,34 @@ fn refusal_of(failure: StartFailure) -> Refusal {
 fn formation_remedy(refusal: &FormationRefusal) -> &'static str {
     match refusal {
         FormationRefusal::NotAllBlank { occasion: Occasion::FirstStart, .. } => {
-            "see to that drive. If the drives were in use before, keep what they hold: this is taken for a \
-             first start only because none of them can be read"
+            "fix that drive. If the drives were in use before, keep their contents: the server \
+             assumes a first start only because none of them can be read"
         }
         FormationRefusal::NotAllBlank { occasion: Occasion::NewPool, .. } => {
             "name unused drives for the new pool, or start without the pool"
         }
         FormationRefusal::OtherSeat { .. } => {
-            "leave the arguments that were there as they were, and name the drives of the new pool in \
-             one more behind them"
+            "leave the existing arguments unchanged, and append one argument with the drives of \
+             the new pool"
         }
         FormationRefusal::TooFewToAdd { .. } => {
             "make the drives of that set available, or start without the new pool until they are"
         }
         FormationRefusal::FewerSets { .. } | FormationRefusal::OtherOrder { .. } => {
-            "name every pool, in the order in which they were added: first those of the first start. \
-             Pools are not taken away"
+            "name every pool in the order in which they were added, beginning with those of the \
+             first start. Pools cannot be removed"
         }
         FormationRefusal::Uncounted { .. } => {
             "if that set is new, start once without its pool, on all drives, and add it afterwards; \
              if it is not, put its drives back"
         }
         FormationRefusal::SeveralDeployments { .. } => {
-            "name the drives of one deployment only, in the order that it was formed with"
+            "name the drives of one deployment only, in the order in which they were formatted"
         }
         FormationRefusal::OtherSetSize { .. } => {
-            "name the drives of each pool as when it was formed, and choose the set size with \
-             BASALT_ERASURE_SET_DRIVE_COUNT if it was chosen then; new drives are a pool of their own, \
-             in an argument behind the others"
+            "name the drives of each pool as when it was formatted, with the same \
+             BASALT_ERASURE_SET_DRIVE_COUNT if that was set; add new drives as a separate pool, \
+             in an argument after the others"
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Certificates, in the files that MinIO's server takes them from: `public.crt` and `private.key` in
-//! one directory, and such a pair in each of its subdirectories for further names. A client gets the
-//! first pair that covers the name it asks for, otherwise the one of the directory itself.
+//! Loads TLS certificates from MinIO's layout: `public.crt` and `private.key` in one directory, and
+//! further pairs in its subdirectories. A client gets the first pair that covers the requested
+//! name, otherwise the top-level pair.
 //!
-//! Every core loads the files for itself and looks at them again when they change; what cannot be used
-//! then is reported, and the former certificates stay.
+//! Each core loads the files and reloads them when they change. If reloading fails, it logs the
+//! error and keeps the previous certificates.
 
 mod pair;
 
@@ -26,12 +26,12 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, S
 
 use crate::encoding;
 
-/// What peers ask for by ALPN.
+/// The ALPN protocol name of peer connections.
 pub const PEERS: &[u8] = b"basalt-peer";
 
 const CERTIFICATE: &str = "public.crt";
 const KEY: &str = "private.key";
-/// MinIO's directory of certificates of authorities to trust, which is no pair.
+/// MinIO's subdirectory of trusted CA certificates, which holds no key pair.
 pub(crate) const AUTHORITIES: &str = "CAs";
 
 /// A directory with a certificate in it.
@@ -67,13 +67,13 @@ fn read_pem(file: &Path) -> Result<Vec<u8>, Unusable> {
     Ok(encoding::narrow(&bytes).map(Cow::into_owned).unwrap_or(bytes))
 }
 
-/// The files as they are now; another value means that they were changed.
+/// The sizes and modification times of the files, to detect changes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Stamp(Vec<(PathBuf, u64, Option<SystemTime>)>);
 
 impl Certificates {
-    /// Those of `directory`; `None` where it has neither of the two files. What this user may not look
-    /// at counts as there, and fails when it is loaded.
+    /// The certificates in `directory`; `None` if it has neither file. An inaccessible file counts
+    /// as present and fails to load later.
     pub fn find(directory: &Path) -> Option<Self> {
         let here = |name: &&str| directory.join(name).try_exists().unwrap_or(true);
         let found = [CERTIFICATE, KEY].iter().any(here);
@@ -132,8 +132,8 @@ impl Certificates {
     }
 }
 
-/// Whom this server trusts when it connects to others: the authorities of this machine, those of `CAs`, and
-/// the certificate that it serves with.
+/// The trust roots for outbound connections: the system's CAs, those in `CAs`, and the server's own
+/// certificate.
 #[derive(Clone, Debug, Default)]
 pub struct Authorities {
     /// That of the certificates.
@@ -188,8 +188,8 @@ impl Authorities {
     }
 }
 
-/// For connections to whoever answers, where an operator wants that: whoever is on the way can read and change what is
-/// said.
+/// A configuration that skips certificate verification, if the operator asks for it. An on-path
+/// attacker can read and alter the traffic.
 pub fn trusting_anybody() -> Result<Arc<ClientConfig>, rustls::Error> {
     let provider = Arc::new(provider());
     let versions = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -200,7 +200,7 @@ pub fn trusting_anybody() -> Result<Arc<ClientConfig>, rustls::Error> {
     ))
 }
 
-/// Looks at no certificate. That the other side has its key is verified all the same.
+/// Accepts any certificate, but still verifies that the server has its key.
 #[derive(Debug)]
 struct Anybody(Arc<CryptoProvider>);
 
@@ -241,8 +241,8 @@ impl ServerCertVerifier for Anybody {
     }
 }
 
-/// Trusts what an authority vouches for, and the very certificates that stand in this node's files: one
-/// that was signed by itself often says that it is an authority, which none that serves may say otherwise.
+/// Trusts CA-signed certificates and exact matches of those in this node's files. Self-signed
+/// certificates often have the CA flag, which normal verification rejects for a server.
 #[derive(Debug)]
 struct Known {
     known: Vec<CertificateDer<'static>>,

@@ -1,9 +1,8 @@
-//! Which drives there are, on which nodes, and how they form pools and sets, from the arguments
-//! alone.
+//! Derives nodes, pools and erasure sets from the drive arguments.
 //!
-//! The order is part of what is stored: pools in the order of the arguments, drives in the order
-//! of expansion, and each set a run of consecutive drives. Nodes are numbered in the order in which
-//! the drives name them first, so every node numbers all of them alike.
+//! The order is part of the stored layout: pools follow the arguments, drives follow the expansion,
+//! and each set is a run of consecutive drives. Nodes are numbered by first appearance, so all
+//! nodes agree on the numbers.
 
 pub mod capacity;
 pub mod ellipses;
@@ -153,7 +152,7 @@ fn groups(arguments: &[String]) -> Result<Vec<Group>, Refusal> {
     if arguments.is_empty() {
         return Err(Refusal::usage(
             "no drive is named",
-            "neither the command line nor MINIO_VOLUMES says where to store anything",
+            "neither the command line nor MINIO_VOLUMES lists any drives",
             "name one directory for each drive: basalt server /mnt/drive{1...4}",
         ));
     }
@@ -211,7 +210,7 @@ impl Group {
     }
 
     fn unsizable(&self, error: &Unsizable) -> Refusal {
-        let what = format!("no sets can be made of the drives of `{}`", self.argument);
+        let what = format!("the drives of `{}` cannot be divided into erasure sets", self.argument);
         let remedy = match error {
             Unsizable::Indivisible { drives: 1 } => {
                 "name a single drive without an ellipsis, or two drives or more".to_owned()

@@ -1,4 +1,5 @@
-//! Which path serves which seat, for everything that can be found at a node's paths.
+//! Tests the assignment of a node's paths to drive positions, for every combination of path
+//! contents.
 
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::superblock::SetCount;

@@ -1,4 +1,4 @@
-//! The built binary: what it refuses, with which exit code, and its help.
+//! Tests the binary's start-up errors, exit codes and help.
 
 mod process;
 
@@ -67,9 +67,9 @@ fn a_node_that_is_none_of_those_named_ends() {
     let at = |host: &str, path: &str| format!("http://{host}{}{path}", place.path().display());
     let here = |port: u16, path: &str| at(&format!("127.0.0.1:{port}"), path);
     for (arguments, code, expected) in [
-        (vec![at("203.0.113.{1...4}", "/d{1...4}")], 1, "leads to an address of this machine"),
-        (vec![here(9001, "/a"), here(9002, "/b")], 1, "they listen at 9001, 9002"),
-        (vec![here(9001, "/d{1...2}")], 1, "they listen at 9001"),
+        (vec![at("203.0.113.{1...4}", "/d{1...4}")], 1, "resolves to an address of this machine"),
+        (vec![here(9001, "/a"), here(9002, "/b")], 1, "this machine have port 9001, 9002"),
+        (vec![here(9001, "/d{1...2}")], 1, "this machine have port 9001"),
         (vec![here(9000, "/a"), here(9001, "/a")], 2, "directories of its own"),
         (vec![at("127.0.0.{1...2}", "/d{1...2}")], 2, "directories of its own"),
         (vec![here(9000, "/a"), at("127.0.0.2", "/b")], 1, "are both this node"),
@@ -87,12 +87,12 @@ fn a_node_that_is_none_of_those_named_ends() {
 fn a_wrong_environment_ends_with_two() {
     let place = tempfile::tempdir().unwrap();
     for (variables, expected) in [
-        (&[("MINIO_ROOT_USER", "operator")][..], "only half given"),
+        (&[("MINIO_ROOT_USER", "operator")][..], "credentials are incomplete"),
         (&[("MINIO_ROOT_USER", "ab"), ("MINIO_ROOT_PASSWORD", "12345678")], "3 characters"),
         (&[("MINIO_STORAGE_CLASS_STANDARD", "EC:3")], "at most 2"),
         (&[("MINIO_STORAGE_CLASS_RRS", "RS:1")], "only scheme is EC"),
-        (&[("MINIO_ERASURE_SET_DRIVE_COUNT", "3")], "2, 4 would be"),
-        (&[("BASALT_LOG", "loud=very")], "is not a filter"),
+        (&[("MINIO_ERASURE_SET_DRIVE_COUNT", "3")], "possible sizes: 2, 4"),
+        (&[("BASALT_LOG", "loud=very")], "is not a valid log filter"),
         (&[("MINIO_VOLUMES", "/d{4...1}")], "backwards"),
     ] {
         let (code, said) = refusal(place.path(), &["server", "d{1...4}"], variables);
@@ -149,7 +149,7 @@ fn only_an_empty_directory_is_given_to_a_new_drive() {
     std::fs::write(full.join("basalt.data"), "x").unwrap();
     let (code, said) = refusal(place.path(), &["replace", "empty", "full"], &[]);
     assert_eq!(code, 1);
-    assert!(said.contains("full cannot be given to a new drive"), "{said}");
+    assert!(said.contains("full cannot be used for a replacement drive"), "{said}");
     assert!(std::fs::read_dir(&empty).unwrap().next().is_none(), "all or none");
     for _ in 0..2 {
         let output = basalt(place.path(), &["replace", "empty"], &[]);
@@ -195,9 +195,9 @@ fn a_server_starts_stops_starts_again_and_its_drives_can_be_inspected() {
     let said = text(&output.stdout);
     assert!(output.status.success(), "{said}\n{}", text(&output.stderr));
     assert!(said.contains("place        set 0, position 1"), "{said}");
-    assert!(said.contains("4 of 4 copies whole") && said.contains("0 corrupt"), "{said}");
+    assert!(said.contains("4 of 4 copies intact") && said.contains("0 corrupt"), "{said}");
     let output = basalt(place.path(), &["inspect", "d2", "--key", "photos/a"], &[]);
-    assert!(text(&output.stdout).contains("knows nothing of it"));
+    assert!(text(&output.stdout).contains("not found on this drive"));
 
     let (second, said) = start(place.path(), &free_address());
     assert!(!said.contains("shown this once") && said.contains(".basalt-root-d1"), "{said}");

@@ -1,5 +1,5 @@
-//! The built binary on block devices: loop devices over files of the test's own. Setting them up takes root; where
-//! that cannot be, each test says that it is skipped.
+//! Tests the binary on block devices, using loop devices over temporary files. Creating them
+//! requires root; without it, each test reports that it is skipped.
 
 #[expect(dead_code, reason = "no headers are looked at here")]
 mod client;
@@ -115,13 +115,13 @@ fn devices_serve_are_replaced_and_inspected() {
 
     assert!(refused(here, &["d0"]).contains("the device is in use"));
     assert!(refusal(here, &["inspect", "d0"], &[]).1.contains("the device is in use"));
-    assert!(refusal(here, &["replace", "d0"], &[]).1.contains("a drive stands there"));
+    assert!(refusal(here, &["replace", "d0"], &[]).1.contains("already contains a drive"));
     // While it runs: not by a device that has anything, and by that one once it has not.
     devices[4].write(BYTES - 1, b"x");
     plug("d0", 4);
-    server.await_line("which is not ours");
+    server.await_line("which is not Basalt data");
     devices[4].write(BYTES - 1, b"\0");
-    server.await_line("drive refilled");
+    server.await_line("drive healed");
 
     // After it was killed, at the operator's word.
     drop(server);
@@ -129,7 +129,7 @@ fn devices_serve_are_replaced_and_inspected() {
     let mut server = Server::on(here, &drives);
     server.await_line("basalt replace");
     assert!(basalt(here, &["replace", "d1"], &[]).status.success());
-    server.await_line("drive refilled");
+    server.await_line("drive healed");
     server.running.stop();
     let inspected = basalt(here, &["inspect", "--verify", &devices[5].path], &[]);
     assert!(inspected.status.success(), "{}", text(&inspected.stderr));

@@ -1,4 +1,5 @@
-//! The built binary, as a set-up script meets it: on blank drives, at the moment that it serves. No request is sent twice.
+//! Tests that a new deployment is fully usable as soon as it serves, as a set-up script expects. No
+//! request is retried.
 
 #[expect(dead_code, reason = "nothing is asked again here")]
 mod client;
@@ -54,8 +55,11 @@ fn start_and_set_up(place: &Path, addresses: &[String], drives: &[&str]) {
         let scripts: Vec<_> = (0..SCRIPTS * addresses.len()).map(script).collect();
         scripts.into_iter().filter_map(|script| script.join().expect("it ends").err()).collect()
     });
-    assert!(failures.is_empty(), "{failures:#?}\n{}", fs::read_to_string(log).expect("a log"));
+    assert!(failures.is_empty(), "{failures:#?}\n{}", fs::read_to_string(&log).expect("a log"));
     nodes.into_iter().for_each(Running::stop);
+    // The requests above needed the first generation, which is also the last step of an upgrade.
+    let log = fs::read_to_string(log).expect("a log");
+    assert!(log.contains("deployment formatted") && !log.contains("upgrade"), "{log}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The built binary on drives that a later release has written: it says so, and changes nothing.
+//! Tests that the binary reports drives of a later format and does not modify them.
 
 mod process;
 
@@ -57,6 +57,6 @@ fn drives_of_a_later_release_are_left_as_they_are() {
     let before = written();
     check(refusal(place, &[&["server", "--allow-buffered"], &arguments[..]].concat(), &ROOT).1);
     check(refusal(place, &["inspect", "d1"], &[]).1);
-    assert!(refusal(place, &["replace", "d1"], &[]).1.contains("a drive stands there"));
+    assert!(refusal(place, &["replace", "d1"], &[]).1.contains("already contains a drive"));
     assert_eq!(written(), before);
 }

@@ -1,4 +1,4 @@
-//! The built binary, as a pool is added to its command line: on one node, and on two that a third one joins.
+//! Tests adding a pool: to a single node, and to two nodes that a third joins.
 
 #[expect(dead_code, reason = "no headers are looked at here")]
 mod client;
@@ -120,9 +120,9 @@ fn a_pool_is_added_to_a_node_and_takes_its_share() {
     let grown = ["a{1...4}", "b{1...2}"];
     let (second, mut log, shown) = start(&grown);
     assert!(shown.contains("Pool 2:     2 drives in 1 set of 2"), "{shown}");
-    log.await_line("pool 2 was added: 2 drives formed");
+    log.await_line("pool 2 was added: 2 drives formatted");
     check(&client, 0..40);
-    log.await_line("payload has followed its keys");
+    log.await_line("object data has moved");
     let moved = await_rebalance(&client, |pool| pool["status"] == "Completed");
     put(&client, 40..80);
     check(&client, 0..80);
@@ -139,7 +139,7 @@ fn a_pool_is_added_to_a_node_and_takes_its_share() {
     assert_eq!(await_rebalance(&client, |_| true), moved);
     third.stop();
     let said = log.read_to_end();
-    assert!(!said.contains("formed") && !said.contains("stays down"), "{said}");
+    assert!(!said.contains("formatted") && !said.contains("stays offline"), "{said}");
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_pool_that_is_missing_left_out_or_elsewhere_is_refused() {
     serve(&["a{1...4}"]);
     refused(
         &["a{1...4}", "b{1...2}"],
-        ["a new pool needs every drive: set 1, drive 0", "an empty directory in its place"],
+        ["a new pool needs every drive: set 2, position 0", "an empty directory in its place"],
     );
     // It is as it was.
     serve(&["a{1...4}"]);
@@ -171,8 +171,8 @@ fn a_pool_that_is_missing_left_out_or_elsewhere_is_refused() {
     }
     serve(&["a{1...4}", "b{1...2}"]);
     let remedy = "name every pool";
-    refused(&["a{1...4}"], ["the deployment has 2 sets, and the command line makes it 1", remedy]);
-    refused(&["b{1...2}", "a{1...4}"], ["the drives of set 1 stand where", remedy]);
+    refused(&["a{1...4}"], ["the deployment has 2 sets, but the command line has 1", remedy]);
+    refused(&["b{1...2}", "a{1...4}"], ["the drives of set 2 are at the paths for", remedy]);
     serve(&["a{1...4}", "b{1...2}"]);
 }
 
@@ -207,7 +207,7 @@ fn nodes_are_joined_by_one_that_brings_a_pool() {
     first.into_iter().for_each(Running::stop);
 
     let (joined, mut log) = start(3);
-    log.await_line("pool 3 was added: 2 drives formed");
+    log.await_line("pool 3 was added: 2 drives formatted");
     clients.iter().for_each(|client| check(client, 0..40));
     log.await_line("keys have moved");
     await_rebalance(&clients[2], |pool| pool["progress"]["objects"].as_u64() > Some(0));

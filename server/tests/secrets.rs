@@ -1,7 +1,8 @@
-//! After a change of the root credentials, or of the master key, no byte of any drive is left that the former ones open.
+//! Tests that, after the root credentials or the master key change, the old ones decrypt nothing on
+//! any drive.
 //!
-//! They open the deployment's keys as these were wrapped, and nothing else. So the test looks for those as a thief would: in
-//! the clear, and under the veils that a drive has. One drive is away during the change.
+//! They decrypt only the deployment's wrapped keys, so the test searches the drives for those, both
+//! as stored and under each drive key. One drive is offline during the change.
 
 #[expect(dead_code, reason = "no header is looked at here")]
 mod client;

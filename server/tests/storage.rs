@@ -115,7 +115,7 @@ fn drives_that_changed_places_are_used_also_across_sets() {
     let log = server.stop();
     let moves = ": d1 has the drive of d3; d2 has the drive of d1; d3 has the drive of d2\n";
     assert!(log.contains(moves) && log.matches("changed places").count() == 1, "{log}");
-    assert!(!log.contains("stays down"), "{log}");
+    assert!(!log.contains("stays offline"), "{log}");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn an_empty_path_is_formatted_only_for_a_drive_that_is_gone() {
 
     assert!(basalt(&place, &["replace", "d1"], &[]).status.success());
     let server = Server::on(&place, &["d{1...8}"], &variables);
-    server.await_line("drive refilled");
+    server.await_line("drive healed");
     server.check(100_000);
     let log = server.stop();
     assert!(log.contains("d1 takes the place of d5; d5 has the drive of d1"), "{log}");
@@ -161,7 +161,7 @@ fn a_drive_continues_in_further_files_whatever_the_limit_is_later() {
     server.check(BYTES);
     server.client.put("/photos/more", &body(9, 8 * BYTES));
     assert!(server.client.get("/photos/more") == body(9, 8 * BYTES));
-    assert!(!server.stop().contains("not ours"));
+    assert!(!server.stop().contains("not Basalt data"));
     assert_eq!(data_files(&place.join("d")), files, "the last file grows");
 
     // Neither is an empty place.

@@ -1,4 +1,5 @@
-//! What the built binary tells systemd, heard at a socket of the test. `cargo xtask package --test` has a real one.
+//! Tests the binary's systemd notifications with a mock socket. `cargo xtask package --test` uses a
+//! real systemd.
 
 #[expect(dead_code, reason = "no headers are looked at here")]
 mod client;

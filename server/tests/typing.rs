@@ -1,4 +1,5 @@
-//! What people type and save, given to the built binary: it does what was meant, or says what is wrong.
+//! Tests common typing and file encoding mistakes: the binary either does what was intended or
+//! reports the mistake.
 
 #[expect(dead_code, reason = "no headers are looked at here")]
 mod client;
@@ -132,13 +133,13 @@ fn a_directory_without_certificates_is_no_reason_for_http() {
     assert_says(&refused(place, &line, &ROOT), &["--confirm plain-http"]);
     let authority = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
     fs::write(place.join("certs/CAs/ours.crt"), &authority).unwrap();
-    assert_says(&serve(place, &line, &ROOT, put), &["only authorities"]);
+    assert_says(&serve(place, &line, &ROOT, put), &["only CA certificates"]);
     fs::write(place.join("certs/server.pem"), &authority).unwrap();
     assert_says(&refused(place, &line, &ROOT), &["holds CAs, server.pem"]);
     serve(place, &line, &[ROOT[0], ROOT[1], ("BASALT_CONFIRM", "plain-http")], get);
     fs::remove_dir_all(place.join("certs")).unwrap();
     fs::create_dir(place.join("certs")).unwrap();
-    assert_says(&serve(place, &line, &ROOT, get), &["is plain HTTP meant?"]);
+    assert_says(&serve(place, &line, &ROOT, get), &["is plain HTTP intended?"]);
 }
 
 #[test]
@@ -156,7 +157,7 @@ fn a_first_start_asks_where_only_some_drives_are_mounted() {
     assert_says(&said, &["are all drives mounted?", "/d2\n", "--confirm mounts"]);
     assert!(!place.join("d2").exists());
     let said = refused(place, &["--confirm", "mounts", "d{1...2}"], &ROOT);
-    assert_says(&said, &["cannot be listened on"]);
+    assert_says(&said, &["cannot listen on"]);
 }
 
 #[test]
@@ -168,7 +169,7 @@ fn a_pool_for_each_node_is_asked_about() {
         [0, 1].map(|node| format!("http://{}{}/n{node}", addresses[node], place.display()));
     let ranges = [&one, &other].map(|node| format!("{node}/d{{1...2}}"));
     let said = refused(place, &["--address", &addresses[0], &ranges[0], &ranges[1]], &ROOT);
-    assert_says(&said, &["are 2 pools meant", "--confirm pools"]);
+    assert_says(&said, &["did you intend 2 pools", "--confirm pools"]);
     let begin =
         |at: &String| Running::begin(place, &["--address", at, &one, &other], &ROOT, Stdio::null());
     for node in &mut addresses.each_ref().map(begin) {

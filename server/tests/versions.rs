@@ -1,6 +1,6 @@
-//! Releases next to each other whose nodes speak different versions of the messages: whole nodes, each in a
-//! process of its own. A node is this very program, started again with its versions in the environment;
-//! the product has no way to choose them.
+//! Tests clusters whose nodes support different wire protocol versions. Each node is this test
+//! program, started as a separate process with its versions in the environment, because the product
+//! has no option to choose them.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -60,7 +60,7 @@ fn nodes_of_several_releases_are_one_cluster() {
     old.await_status("GET", "/bucket/of-2", 200);
 
     // Once all have known generations, a node that does not stays out.
-    let upgraded = "earlier releases are refused";
+    let upgraded = "format 1 builds can no longer join";
     assert!(!fs::read_to_string(&old.log).expect("a log").contains(upgraded));
     drop((old, middle, stranger));
     // These two serve before the upgrade can end: one that finds it over at its start says nothing.

@@ -1,4 +1,4 @@
-//! Where a server listens: for clients, for the console, for other nodes.
+//! The listen addresses for clients, the console and peers.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
@@ -54,10 +54,10 @@ fn check_peers(peers: SocketAddr, flag: &str, other: SocketAddr) -> Result<(), R
         return Ok(());
     }
     Err(Refusal::usage(
-        format!("{peers} cannot be for other nodes alone"),
+        format!("{peers} cannot be the peer address"),
         format!("{flag} listens there too"),
-        "give other nodes a port of their own: --peer-address :9010; or leave it out, and they \
-         connect where clients do",
+        "use a separate port (--peer-address :9010), or omit the flag so that peers connect to \
+         the S3 port",
     ))
 }
 
@@ -80,7 +80,7 @@ fn resolve(text: &str) -> Result<SocketAddr, Refusal> {
     }
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     if bare.is_none() && host.contains(':') {
-        return Err(refused("an IPv6 address stands in brackets: [::1]:9000".into()));
+        return Err(refused("an IPv6 address must be in brackets: [::1]:9000".into()));
     }
     let mut found = (bare.unwrap_or(host), port)
         .to_socket_addrs()

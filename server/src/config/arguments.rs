@@ -1,4 +1,4 @@
-//! Which words name the drives, and what in them looks like an accident.
+//! Selects the drive arguments and detects likely mistakes in them.
 
 use std::path::Path;
 
@@ -10,8 +10,9 @@ use crate::refusal::Refusal;
 use crate::topology::ellipses::Pattern;
 use crate::topology::{Pool, Topology};
 
-/// From the environment where it names any, otherwise from the command line. A service that is given none, and no file
-/// that should have had them, has one drive in the directory that systemd keeps for it.
+/// Takes the drives from the environment if it names any, otherwise from the command line. A
+/// systemd service with no drives, and no environment file that should list them, uses its state
+/// directory as one drive.
 pub(super) fn decide(
     server: &Server,
     environment: &Environment,
@@ -28,10 +29,8 @@ pub(super) fn decide(
     let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
     let (meant, literal) = (words(variable.value), words(environment.literal(&variable)));
     if !server.drives.is_empty() && server.drives != meant && server.drives != literal {
-        warnings.push(format!(
-            "{} is set and wins over the directories on the command line",
-            variable.name
-        ));
+        warnings
+            .push(format!("{} is set and overrides the drives on the command line", variable.name));
     }
     // The first release made directories of quotes and comments. What it stored there is not left behind.
     let is_in_use = |word: &String| !meant.contains(word) && names_a_drive(word, working_directory);
@@ -52,30 +51,32 @@ pub(super) fn doubts(arguments: &[String], topology: &Topology) -> impl Iterator
 fn odd_name(argument: &str) -> Option<Doubt> {
     const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
     let cause = if argument.trim() != argument {
-        "it begins or ends with a blank or a carriage return"
+        "it begins or ends with a space or a carriage return"
     } else if argument.starts_with(QUOTES) || argument.ends_with(QUOTES) {
         "a quote is part of its name"
     } else if argument.starts_with('#') {
         "it looks like the beginning of a comment"
     } else if argument.starts_with(['–', '—']) {
-        "it looks like a flag whose two hyphens were made a dash"
+        "it looks like a flag whose two hyphens were replaced by a dash"
     } else {
         return None;
     };
     let what = format!("is {argument:?} meant to be a drive?");
-    let question = Refusal::usage(what, cause, "correct it where the drives are named");
+    let question = Refusal::usage(what, cause, "correct the list of drives");
     Some(Doubt { matter: Matter::Names, question })
 }
 
-/// What comes of one argument for each node, or of `node{1..4}` in a shell.
+/// Detects one pool per node, which results from one argument per node or from shell expansion of
+/// `node{1..4}`.
 fn pool_for_each_node(topology: &Topology) -> Option<Doubt> {
     let is_on_one_node = |pool: &Pool| pool.drives.windows(2).all(|two| two[0].node == two[1].node);
     if topology.nodes.len() < 2 || !topology.pools.iter().all(is_on_one_node) {
         return None;
     }
     let question = Refusal::usage(
-        format!("are {} pools meant, each on one node?", topology.pools.len()),
-        "an object lies in one pool, so it is lost with its node; each argument with a range is a pool",
+        format!("did you intend {} pools, each on one node?", topology.pools.len()),
+        "each argument with a range is a pool; an object is stored in one pool, so it is lost \
+         if that node is lost",
         "for one pool over all nodes write one argument, with three dots: \
          http://node{1...4}/mnt/drive{1...4}; or name every drive, without ranges. Pools cannot be \
          joined later",

@@ -1,5 +1,5 @@
-//! Whether a node serves HTTPS. Whoever has put certificates somewhere, or named a place for them, expects it: HTTP in
-//! its place would send data in the open.
+//! Decides whether a node serves HTTPS. An operator who provides certificates or names their
+//! directory expects HTTPS, so a silent fallback to HTTP would expose data.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -14,7 +14,7 @@ use crate::topology::node_address::Scheme;
 /// Files of a directory that a message names.
 const NAMES_SHOWN: usize = 6;
 
-/// Those of the directory that is named, or else of MinIO's default one, if there are any.
+/// Finds the certificates in the given directory, or else in MinIO's default directory.
 pub(super) fn find(
     given: Option<&Path>,
     home: Option<&PathBuf>,
@@ -35,7 +35,8 @@ pub(super) fn find(
     found.load().map(|_| (Some(found), authorities)).map_err(|error| {
         let remedy = match barrier(&error.file) {
             Some(path) => format!(
-                "run the server as the owner of {}, or let this user read that, by chown or chmod",
+                "run the server as the owner of {}, or give this user read access with chown or \
+                 chmod",
                 path.display()
             ),
             None => error.remedy.to_owned(),
@@ -50,7 +51,8 @@ fn barrier(file: &Path) -> Option<&Path> {
     file.ancestors().find(|path| is_denied && path.symlink_metadata().is_ok())
 }
 
-/// Clients and nodes speak to a node in the same way, so URLs and certificates say the same.
+/// Checks that the scheme of the drive URLs agrees with the certificates: clients and peers use the
+/// same scheme.
 pub(super) fn check_scheme(
     topology: &Topology,
     certificates: Option<&Certificates>,
@@ -59,21 +61,22 @@ pub(super) fn check_scheme(
     match (node.scheme, certificates) {
         (Scheme::Http, None) | (Scheme::Https, Some(_)) => Ok(()),
         (Scheme::Https, None) => Err(Refusal::usage(
-            "https is in the URLs, and this node cannot serve it",
+            "the drive URLs use https, but this node cannot serve HTTPS",
             "there is no certificate on this machine",
             "put public.crt and private.key into a directory and name it with --certs-dir, or write \
              http",
         )),
         (Scheme::Http, Some(_)) => Err(Refusal::usage(
-            "http is in the URLs, and this node serves https",
+            "the drive URLs use http, but this node serves HTTPS",
             "there is a certificate on this machine",
             "write https in every URL, or name a directory without certificates with --certs-dir",
         )),
     }
 }
 
-/// Of a directory that was named, and has no pair. One with nothing but authorities was named for those. An empty one
-/// is how the first release was told to serve HTTP, so it stops no node that has drives.
+/// Checks a `--certs-dir` without a key pair. A directory with only CA certificates is accepted.
+/// Format 1 builds used an empty one to select HTTP, so it does not stop a node that has formatted
+/// drives.
 pub(super) fn check_http_is_meant(
     directory: &Path,
     warnings: &mut Vec<String>,
@@ -81,7 +84,7 @@ pub(super) fn check_http_is_meant(
     let what = format!("there are no public.crt and private.key in {}", directory.display());
     let held = names(directory);
     if held == [AUTHORITIES] && !names(&directory.join(AUTHORITIES)).is_empty() {
-        warnings.push(format!("{what}, only authorities to trust: HTTP is served, not HTTPS"));
+        warnings.push(format!("{what}, only CA certificates: HTTP is served, not HTTPS"));
         return Ok(None);
     }
     let is_empty = held.iter().all(|name| name == AUTHORITIES);
@@ -91,10 +94,10 @@ pub(super) fn check_http_is_meant(
         _ => format!("{} and more", held[..NAMES_SHOWN].join(", ")),
     };
     let question = Refusal::usage(
-        format!("{what}: is plain HTTP meant?"),
+        format!("{what}: is plain HTTP intended?"),
         format!("--certs-dir asks for HTTPS, and the directory holds {held}"),
-        "put the certificate (fullchain.pem, tls.crt) there as public.crt and its key (privkey.pem, \
-         tls.key) as private.key; links will do",
+        "put the certificate (fullchain.pem, tls.crt) there as public.crt and its key \
+         (privkey.pem, tls.key) as private.key; symbolic links are accepted",
     );
     let matter = Matter::PlainHttp;
     if is_empty { Ok(Some(Doubt { matter, question })) } else { Err(matter.unconfirmed(question)) }

@@ -1,4 +1,4 @@
-//! How fast drives are scrubbed, by the environment.
+//! Reads the scrub rate from the environment.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn speed(word: &str) -> Option<(u64, u32)> {
     })
 }
 
-/// `None`: not at all. A figure that is given wins over that of the speed.
+/// Returns `None` if scrubbing is disabled. An explicit value overrides the speed preset.
 pub(crate) fn pace(environment: &Environment) -> Result<Option<Pace>, Refusal> {
     let (mib_per_second, hours) = understood(environment, "SCANNER_SPEED", speed).unwrap_or(USUAL);
     let bandwidth = environment.get("SCRUB_BANDWIDTH");
@@ -34,13 +34,13 @@ pub(crate) fn pace(environment: &Environment) -> Result<Option<Pace>, Refusal> {
         let number = variable.value.trim().parse().ok().filter(|number| *number <= 1 << 20);
         number.ok_or_else(|| {
             let remedy =
-                "write how many MiB a second are read of each drive at most: 16; 0 for none";
-            refuse(&variable, "it is no number of MiB", remedy)
+                "give the maximum read rate per drive in MiB/s, such as 16; 0 disables scrubbing";
+            refuse(&variable, "it is not a number of MiB", remedy)
         })
     })?;
     let pass = match (environment.get("SCRUB_PASS"), environment.get("HEAL_BITROTSCAN")) {
         (Some(variable), _) => Some(parse_duration(variable.value).ok_or_else(|| {
-            refuse(&variable, "it is no duration of a second or more", "write it as 7d, or 12h")
+            refuse(&variable, "it is not a duration of a second or more", "write it as 7d, or 12h")
         })?),
         (None, Some(variable)) => between_scans(&variable, HOUR * hours)?,
         (None, None) => Some(HOUR * hours),
@@ -65,11 +65,7 @@ fn between_scans(variable: &Variable<'_>, when_on: Duration) -> Result<Option<Du
 }
 
 fn refuse(variable: &Variable<'_>, cause: &str, remedy: &str) -> Refusal {
-    Refusal::usage(
-        format!("{}={} cannot be understood", variable.name, variable.value),
-        cause,
-        remedy,
-    )
+    Refusal::usage(format!("{}={} is not valid", variable.name, variable.value), cause, remedy)
 }
 
 #[cfg(test)]

@@ -332,7 +332,7 @@ fn a_node_that_a_set_cannot_do_without_is_said() {
     let warnings = |argument| decide(&[argument], &ROOT).unwrap().warnings;
     assert!(warnings("http://n{1...4}/d{1...4}").is_empty());
     let crowded = warnings("http://n{1...2}/d{1...8}");
-    assert!(crowded[0].contains("http://n1:9000 has 8 drives of set 0"), "{crowded:?}");
+    assert!(crowded[0].contains("http://n1:9000 has 8 drives of set 1"), "{crowded:?}");
     assert!(warnings("http://n1/d{1...8}").is_empty(), "there is one node only");
 }
 

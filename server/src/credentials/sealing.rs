@@ -1,5 +1,6 @@
-//! What the secrets of users and the key of encrypted objects are sealed under: a key of the operator's, or the root
-//! credentials. Those that were used before are named once after a change.
+//! The keys that wrap users' secrets and the object encryption key: the operator's master key, or a
+//! key derived from the root credentials. After a change, the operator provides the previous ones
+//! for one start.
 
 use std::fmt;
 
@@ -39,7 +40,7 @@ impl Sealing {
             let key = parse(variable.value);
             if key.is_none() {
                 warnings.push(format!(
-                    "{} is no NAME:KEY with a key of 32 bytes in base64, and has no effect",
+                    "{} is not NAME:KEY with a key of 32 bytes in base64, and has no effect",
                     variable.name
                 ));
             }
@@ -50,8 +51,8 @@ impl Sealing {
             [Some(user), Some(secret)] => Some((user.value.to_owned(), secret.value.to_owned())),
             [None, None] => None,
             _ => {
-                let text = "of BASALT_ROOT_USER_OLD and BASALT_ROOT_PASSWORD_OLD one is not set; the other has no \
-                            effect";
+                let text = "only one of BASALT_ROOT_USER_OLD and BASALT_ROOT_PASSWORD_OLD is set, so it \
+                 has no effect";
                 warnings.push(text.to_owned());
                 None
             }

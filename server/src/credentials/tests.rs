@@ -21,10 +21,10 @@ fn a_pair_from_the_environment() {
 fn half_a_pair_and_unfit_values_are_refused() {
     let password = ("MINIO_ROOT_PASSWORD", "12345678");
     for (variables, expected) in [
-        (vec![("MINIO_ROOT_USER", "operator")], "half given"),
-        (vec![password], "half given"),
-        (vec![("MINIO_ACCESS_KEY", "operator")], "half given"),
-        (vec![password, ("MINIO_ACCESS_KEY", "operator")], "half given"),
+        (vec![("MINIO_ROOT_USER", "operator")], "are incomplete"),
+        (vec![password], "are incomplete"),
+        (vec![("MINIO_ACCESS_KEY", "operator")], "are incomplete"),
+        (vec![password, ("MINIO_ACCESS_KEY", "operator")], "are incomplete"),
         (vec![("MINIO_ROOT_USER", "ab"), password], "MINIO_ROOT_USER is too short"),
         (
             vec![("MINIO_ROOT_USER", "abc"), ("MINIO_ROOT_PASSWORD", "1234567")],
@@ -44,7 +44,7 @@ fn deprecated_and_notorious_pairs_are_warned_about() {
     assert_eq!(old.credentials.unwrap().user, "operator");
     assert!(old.warnings[0].contains("deprecated"));
     let pair = [("MINIO_ROOT_USER", NOTORIOUS), ("MINIO_ROOT_PASSWORD", NOTORIOUS)];
-    assert!(given(&pair).unwrap().warnings[0].contains("tries first"));
+    assert!(given(&pair).unwrap().warnings[0].contains("well-known default"));
     let both = [
         ("MINIO_ACCESS_KEY", "old"),
         ("MINIO_SECRET_KEY", "87654321"),
@@ -115,5 +115,5 @@ fn a_kept_file_that_is_open_to_others_or_damaged_is_refused() {
     assert_eq!(kept_or_made_beside(&drive).unwrap().secret, made.secret);
     fs::write(&path, "BASALT_ROOT_USER=root-x\n").unwrap();
     let refused = kept_or_made_beside(&drive).unwrap_err();
-    assert!(refused.what.contains("cannot be understood"), "{refused}");
+    assert!(refused.what.contains("cannot be parsed"), "{refused}");
 }

@@ -1,4 +1,4 @@
-//! Files of `NAME=VALUE` lines, as editors of any system save them. No message holds a value.
+//! Parses files of `NAME=VALUE` lines saved on any platform. Error messages never contain a value.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -7,7 +7,7 @@ use super::{Given, is_ours, value};
 use crate::encoding::{self, BYTE_ORDER_MARK, Undecodable};
 use crate::refusal::Refusal;
 
-/// Those of our variables, or what is wrong with which line.
+/// Returns the assignments to the server's variables, or an error with a line number.
 pub(crate) fn assignments(bytes: &[u8]) -> Result<Vec<(String, Given)>, String> {
     let bytes = encoding::narrow(bytes).map_err(|error| error.to_string())?;
     let mut assignments = Vec::new();
@@ -32,10 +32,11 @@ pub(crate) fn assignments(bytes: &[u8]) -> Result<Vec<(String, Given)>, String> 
     Ok(assignments)
 }
 
-/// Refuses a file of which systemd would pass something over, or take a comment for flags. The server could not
-/// tell: it would start with other drives or credentials than the file says. A file that is missing says nothing.
+/// Rejects a file in which systemd would skip a line or read a comment as flags. The server could
+/// not detect that, and would start with the wrong drives or credentials. A missing file is
+/// accepted.
 pub fn check_for_systemd(path: &Path) -> Result<(), Refusal> {
-    let what = format!("systemd does not read {} as it is meant", path.display());
+    let what = format!("systemd would misread {}", path.display());
     match std::fs::read(path) {
         Ok(bytes) => misread_by_systemd(&bytes)
             .map_or(Ok(()), |(cause, remedy)| Err(Refusal::usage(what, cause, remedy))),
@@ -63,7 +64,7 @@ fn misread_by_systemd(bytes: &[u8]) -> Option<(String, &'static str)> {
         } else if exported(text).is_some() {
             ("begins with `export`", "remove that word")
         } else if value::has_comment(name, written) {
-            ("has a comment behind its value", "put the comment on a line of its own")
+            ("has a comment after its value", "put the comment on a line of its own")
         } else {
             return None;
         };
@@ -122,8 +123,8 @@ mod tests {
             (b"\xff\xfeM\0", Some("it is UTF-16, from line 1 on")),
             (b"\nOTHER=K\xf6ln", Some("line 2 is not UTF-8")),
             (b"\nexport MINIO_VOLUMES=/a", Some("line 2 begins with `export`")),
-            (b"MINIO_OPTS=--quiet # hush", Some("line 1 has a comment behind its value")),
-            (b"MINIO_ROOT_PASSWORD='a' #b", Some("line 1 has a comment behind its value")),
+            (b"MINIO_OPTS=--quiet # hush", Some("line 1 has a comment after its value")),
+            (b"MINIO_ROOT_PASSWORD='a' #b", Some("line 1 has a comment after its value")),
             (b"\xef\xbb\xbf# K\xf6ln\r\nMINIO_ROOT_PASSWORD=\"a # b\"\r\n", None),
             (b"MINIO_OPTS=\"--quiet \\\n  --address=:9000\"\nMINIO_REGION=eu # ours", None),
         ] {

@@ -1,7 +1,8 @@
-//! What is meant by a value that has quotes, blanks or a comment around it.
+//! Strips quotes, spaces and comments from variable values.
 //!
-//! Values of the process need this as those of a file do: `docker --env-file` leaves quotes on, systemd comments, and a
-//! shell carriage returns. Any of that may be part of a secret, so a secret is never changed on a guess.
+//! Process variables need this too: `docker --env-file` keeps quotes, systemd keeps comments and a
+//! shell keeps carriage returns. Any of these may be part of a secret, so a secret is never changed
+//! on a guess.
 
 const QUOTES: [(char, char); 2] = [('"', '"'), ('\'', '\'')];
 /// What word processors make of those.
@@ -38,7 +39,7 @@ pub(super) fn of_file<'a>(name: &str, written: &'a str) -> Result<Read<'a>, &'st
     }
 }
 
-/// As the first release read a value of a file.
+/// Reads a file value as format 1 builds did.
 pub(super) fn without_outer_quotes(written: &str) -> &str {
     let within = |(open, close): &(char, char)| written.strip_prefix(*open)?.strip_suffix(*close);
     QUOTES.iter().find_map(within).unwrap_or(written)
@@ -90,13 +91,13 @@ fn oddity(secret: &str) -> Option<&'static str> {
     if secret.trim().is_empty() {
         None
     } else if secret.ends_with('\r') {
-        Some("ends with a carriage return, as lines do that were saved on Windows")
+        Some("ends with a carriage return, as in a file saved on Windows")
     } else if secret.trim() != secret {
-        Some("begins or ends with a blank or a line break")
+        Some("begins or ends with a space or a line break")
     } else if quoted(secret, &QUOTES).or_else(|| quoted(secret, &CURLED_QUOTES)).is_some() {
         Some("has quotes around it")
     } else if before_comment("", secret) != secret {
-        Some("has what looks like a comment behind it")
+        Some("ends with what looks like a comment")
     } else {
         None
     }

@@ -1,4 +1,4 @@
-//! The words of `basalt inspect`.
+//! Formats the output of `basalt inspect`.
 
 use std::fmt::Write as _;
 
@@ -23,15 +23,15 @@ pub(super) fn superblock(superblock: &Superblock, whole_copies: usize) -> String
         writeln!(out, "place        set {}, position {}", superblock.set.0, superblock.position);
     let _ = writeln!(
         out,
-        "superblock   sequence {}, {whole_copies} of 4 copies whole{}",
+        "superblock   sequence {}, {whole_copies} of 4 copies intact{}",
         superblock.sequence,
-        if superblock.forming { ", the deployment was never fully formed" } else { "" }
+        if superblock.forming { ", formatting of the deployment was not completed" } else { "" }
     );
     let _ = writeln!(out, "format       {}", superblock.stored_format());
     let _ = writeln!(out, "epoch        {}", map.epoch.0);
     for (member, position) in map.drives.iter().zip(0..) {
         let here = if position == usize::from(superblock.position) { "  (this drive)" } else { "" };
-        let vote = if member.voting { "" } else { "  without a vote" };
+        let vote = if member.voting { "" } else { "  (learner)" };
         let _ = writeln!(out, "  position {position:<2} {}{vote}{here}", member.drive);
     }
     out
@@ -40,7 +40,8 @@ pub(super) fn superblock(superblock: &Superblock, whole_copies: usize) -> String
 pub(super) fn journal(checkpoint: Checkpoint, batches: &[Batch]) -> String {
     let entries: usize = batches.iter().map(|batch| batch.entries.len()).sum();
     format!(
-        "checkpoint   {}, in {} runs\nindex        {}\njournal      {} batches behind it, with {entries} entries\n",
+        "checkpoint   {}, in {} runs\nindex        {}\njournal      {} batches after the \
+         checkpoint, with {entries} entries\n",
         checkpoint.number,
         checkpoint.runs,
         capacity::text(checkpoint.bytes),
@@ -88,8 +89,8 @@ impl Keys {
 
 pub(super) fn keys(keys: &Keys) -> String {
     format!(
-        "keys         {} of objects (deleted ones included), {} of former versions, {} of uploads, \
-         {} of parts, {} of the system\nunsettled    {} keys\n",
+        "keys         {} of objects (deleted ones included), {} of noncurrent versions, {} of \
+         uploads, {} of parts, {} of the system\nunsettled    {} keys\n",
         keys.objects, keys.versions, keys.uploads, keys.parts, keys.system, keys.unsettled
     )
 }
@@ -148,7 +149,7 @@ fn describe_record(out: &mut String, record: &Record) {
         Kind::Relocated => "relocated payload",
         Kind::Lost => "lost object",
         Kind::Marker => "delete marker",
-        Kind::Removed => "removal of the version before",
+        Kind::Removed => "removal of the previous version",
         Kind::Moved => "moved to another set",
     };
     let _ = writeln!(

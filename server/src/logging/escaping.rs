@@ -1,4 +1,5 @@
-//! Keeps text from users, such as the name of a key, from beginning a line of the log or steering a terminal.
+//! Escapes user-supplied text, such as object keys, so that it cannot forge log lines or control a
+//! terminal.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
-//! The last lines of the log, for administrators who ask a node for them. Threads of all kinds write them, so they
-//! stand behind a lock, as standard error does.
+//! A buffer of the latest log lines, for `mc admin logs` and webhooks. Any thread may log, so a
+//! lock protects the buffer, as it does standard error.
 
 use std::fmt::{self, Write};
 use std::sync::{Mutex, PoisonError};
@@ -35,7 +35,7 @@ struct Line {
     fields: Map<String, Value>,
 }
 
-/// Keeps what is logged.
+/// The tracing layer that fills the buffer.
 pub(super) struct Keeper;
 
 impl<S: Subscriber> Layer<S> for Keeper {
@@ -84,7 +84,7 @@ impl Visit for Line {
     }
 }
 
-/// The lines behind the one of that number, as `mc admin logs` reads them.
+/// The lines after line `number`, in the format of `mc admin logs`.
 pub(crate) fn since(number: u64, deployment: DeploymentId, node: &str) -> Told {
     let lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
     // Numbers of a process that ended say nothing about this one.
@@ -93,7 +93,8 @@ pub(crate) fn since(number: u64, deployment: DeploymentId, node: &str) -> Told {
     Told { until: lines.count, lines: told.collect() }
 }
 
-/// The warnings and errors behind the line of that number, as webhooks get them; and the number of the last line.
+/// Returns the last line's number, and the warnings and errors after line `number` in webhook
+/// format.
 pub(crate) fn troubles_since(number: u64, deployment: DeploymentId) -> (u64, Vec<Bytes>) {
     let lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
     let troubles = lines.ring.after(number).filter(|(_, line)| line.level <= Level::WARN);

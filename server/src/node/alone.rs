@@ -1,4 +1,5 @@
-//! How a node that has all drives starts: examine every place, and form what is new.
+//! Bootstrap of a single-node deployment: examines every drive location and formats new erasure
+//! sets.
 
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::seam::Random;
@@ -10,7 +11,7 @@ use super::forming::{tell_formed, tell_misplaced};
 use super::host::{Bay, Host};
 use super::{NodeConfig, Seat, StartFailure, host};
 
-/// The plan by which the node opens its drives, formed if need be.
+/// Formats new erasure sets if needed, and returns the plan for opening the drives.
 pub(super) async fn form(
     runtime: &GlommioRuntime,
     config: &NodeConfig,
@@ -39,7 +40,7 @@ fn report_refused(config: &NodeConfig, found: &[Vec<Found>]) {
     for (seats, found) in config.sets.iter().zip(found) {
         for (seat, found) in seats.iter().zip(found) {
             if let (Seat::Here(drive), Found::Unusable(reason)) = (seat, found) {
-                tracing::warn!(drive = %drive.path.display(), reason, "drive stays down");
+                tracing::warn!(drive = %drive.path.display(), reason, "drive stays offline");
             }
         }
     }

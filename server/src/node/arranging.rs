@@ -1,5 +1,6 @@
-//! Gives each seat of this node the path at which its drive is, when the node starts
-//! ([`super::formation::arrangement`] decides). Everything after that, from formation to the metrics, sees those paths.
+//! Assigns each of this node's drive positions the path where its drive is found at start-up, as
+//! decided by [`super::formation::arrangement`]. All later code, from bootstrap to metrics, uses
+//! those paths.
 
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ pub(super) async fn arrange(runtime: &GlommioRuntime, config: &mut NodeConfig) {
     }
 }
 
-/// Tells each place which drive belongs there, and which other paths the node has.
+/// Records for each drive location the expected drive and the node's other paths.
 pub(super) fn label(config: &mut NodeConfig, deployment: DeploymentId) {
     let drives = config.sets.iter().flatten().filter_map(Seat::here);
     let paths: Arc<[_]> = drives.map(|drive| drive.path.clone()).collect();

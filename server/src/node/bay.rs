@@ -1,6 +1,6 @@
-//! A directory or a block device as the place of a drive. Nothing but our own data files is ever written into a
-//! directory, and a place that holds anything else is never formatted. Which of the two a path leads to is asked
-//! each time: a drive may be replaced by one of the other kind.
+//! A drive location backed by a directory or a block device. Only Basalt's own files are written to
+//! a directory, and a location with other contents is never formatted. The kind of location is
+//! checked on each use, because a replacement drive may be of the other kind.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File};
@@ -79,7 +79,7 @@ impl LocalBay {
         let path = self.place.path.clone();
         let answer = self.runtime.aside(move || question(&path)).await;
         answer.unwrap_or_else(|error| {
-            let reason = format!("no thread can be begun to look at it: {error}");
+            let reason = format!("cannot start a thread to examine the drive: {error}");
             Err(refused(&self.place.path, reason, "Check the limits of this process"))
         })
     }
@@ -127,7 +127,7 @@ impl LocalBay {
         let (runtime, path) = (self.runtime.clone(), self.place.path.clone());
         self.runtime.spawn(async move {
             if let Err(error) = runtime.aside(move || note_use(&path)).await {
-                tracing::warn!(%error, "no thread can be begun to take note of a drive's use");
+                tracing::warn!(%error, "cannot start a thread to record that a drive is in use");
             }
         });
     }
@@ -138,8 +138,9 @@ impl LocalBay {
     async fn open_file(&self) -> Result<DriveStorage, Error> {
         self.take_lock().await?;
         let hangs = Fault {
-            cause: "the drive hangs: what was under way on it has not ended".to_owned(),
-            remedy: "It is opened when that has ended; dmesg tells of device errors".to_owned(),
+            cause: "the drive hangs: earlier I/O has not completed".to_owned(),
+            remedy: "The drive is opened when that I/O completes; check dmesg for device errors"
+                .to_owned(),
         };
         self.open_once_free(&self.place.path.join(DATA_FILE), hangs).await
     }
@@ -181,7 +182,8 @@ impl Bay for LocalBay {
         let drive = self.name();
         self.runtime.spawn(async move {
             if let Ok(Err(error)) = runtime.aside(move || notice::put_up(&path)).await {
-                tracing::warn!(drive, %error, "no file tells the first release that it cannot read this drive");
+                tracing::warn!(drive, %error, "cannot update the notice file that keeps format 1 builds off this drive; check \
+                 that the directory is writable");
             }
         });
     }
@@ -229,8 +231,8 @@ impl Bay for LocalBay {
             None if is_device == Ok(true) => match self.ask_device(Device::check_unused).await {
                 Ok(()) if copies.is_blank() => Found::Blank,
                 _ => Found::Unusable(format!(
-                    "the device has no valid superblock. Empty it to have the drive filled again \
-                     from the others: {}",
+                    "the device has no valid superblock. Empty it to have the drive healed from \
+                     the others: {}",
                     device::emptying(&self.place.path)
                 )),
             },
@@ -238,8 +240,8 @@ impl Bay for LocalBay {
             None if copies.is_blank() && !has_further => Found::Blank,
             None => Found::Unusable(format!(
                 "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
-                 Keep that file. If the rest of its set is sound, a new drive in this place is filled from \
-                 the others (docs/operating/operations.md, \"Missing drives\")"
+                 Keep that file. If the rest of its erasure set is healthy, a new drive at this \
+                 path is healed from the others (docs/runbooks/replace-a-drive.md)"
             )),
         }
     }
@@ -284,12 +286,12 @@ fn refused(path: &Path, reason: String, remedy: &str) -> Error {
 fn note_use(path: &Path) {
     match fs::remove_file(path.join(GIVEN_UP_FILE)) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            tracing::warn!(drive = %path.display(), %error, "{GIVEN_UP_FILE} stays there");
+            tracing::warn!(drive = %path.display(), %error, "cannot remove {GIVEN_UP_FILE}");
         }
         _ => {}
     }
     if let Err(error) = mounts::remember(path) {
-        tracing::debug!(drive = %path.display(), %error, "no note of whether it is mounted");
+        tracing::debug!(drive = %path.display(), %error, "cannot record whether the drive is a mount point");
     }
 }
 

@@ -46,7 +46,11 @@ async fn compare_if_due<M: Mailbox, R: Runtime>(
     loop {
         let (keys, next) = store.compare_for_a_while(set, schedule.resume_after.take()).await?;
         if keys > 0 {
-            tracing::warn!(set = set.0, keys, "drives held keys differently; these were healed");
+            tracing::warn!(
+                set = set.0,
+                keys,
+                "comparison found keys that differed between drives, and healed them"
+            );
         }
         if next.is_none() {
             schedule.finished_ms = Some(store.runtime().wall().0);

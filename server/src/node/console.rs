@@ -1,5 +1,5 @@
-//! The console on the first core: its socket, and the samples for its graphs. A node serves without it where its
-//! address is taken, and goes on trying.
+//! Runs the console on the first core: its listener and the samples for its graphs. If the address
+//! is in use, the node serves without the console and keeps retrying.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -28,8 +28,8 @@ pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
     let console = Rc::new(Console::new(site.clone()));
     if let Err((address, error)) = listen(runtime, &console, door) {
         tracing::warn!(
-            "there is no console until {address} can be listened on: {error}; free it, or name \
-             another with --console-address"
+            "the console cannot listen on {address}: {error}; it keeps retrying. Free the port, \
+             or choose another with --console-address"
         );
     }
     let (runtime, door) = (runtime.clone(), door.clone());
@@ -40,7 +40,7 @@ pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
             }
             runtime.sleep(INTERVAL).await;
             if console.site.listening().is_none() && listen(&runtime, &console, &door).is_ok() {
-                tracing::info!("the console listens now");
+                tracing::info!("the console is now listening");
             }
         }
     });

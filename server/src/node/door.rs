@@ -1,4 +1,5 @@
-//! Accepts the connections of one core, tells peers from clients, and closes them. [`super::admission`] has the limits.
+//! The listener of one core: accepts connections, separates peers from clients, and closes them.
+//! [`super::admission`] sets the limits.
 
 use std::cell::Cell;
 use std::net::{IpAddr, SocketAddr};
@@ -32,7 +33,7 @@ const DRAIN: Duration = Duration::from_secs(30);
 /// Between two looks at whether all connections are closed.
 const DRAIN_LOOK: Duration = Duration::from_millis(20);
 
-/// What this core does for other nodes.
+/// The state with which this core serves peers.
 #[derive(Clone)]
 pub(super) struct ForPeers {
     pub(super) identity: Identity,
@@ -41,7 +42,7 @@ pub(super) struct ForPeers {
     pub(super) serving: Rc<Serving>,
 }
 
-/// Serves whoever comes in on one core.
+/// Accepts and serves the connections of one core.
 #[derive(Clone)]
 pub(super) struct Door<F> {
     runtime: GlommioRuntime,
@@ -218,7 +219,7 @@ impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
         while self.clients.count() > 0 {
             if self.runtime.now() >= deadline {
                 let open = self.clients.count();
-                tracing::warn!(open, "connections cut off: they did not finish in time");
+                tracing::warn!(open, "closed connections that did not finish in time");
                 return;
             }
             self.runtime.sleep(DRAIN_LOOK).await;

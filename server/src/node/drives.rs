@@ -1,11 +1,12 @@
-//! Looks at the directories and block devices ([`device`]) that are to be drives, before anything is opened or written in them.
+//! Examines drive directories and block devices ([`device`]) before any drive is opened or written.
 //!
-//! Invariants: nothing is ever written into a directory here (a first start makes missing ones,
-//! durably); a directory that holds something, and no drive of ours, is refused, never formatted, and
-//! so is a mount point without its mount ([`super::mounts`]).
-//! What is wrong with the deployment's shape (the same directory twice, another process at work)
-//! stops the start. What is wrong with one drive stops only a first start: later the node decides
-//! whether the others suffice, and [`look`] tells it of each drive again while it runs.
+//! Invariants: this module writes nothing into a directory (a first start creates missing ones,
+//! durably). A non-empty directory without a Basalt drive is rejected and never formatted, as is an
+//! unmounted mount point ([`super::mounts`]).
+//!
+//! A layout error (a duplicate directory, a drive used by another process) fails every start. A
+//! fault of one drive fails only a first start: later, the node decides whether the other drives
+//! suffice, and rechecks each drive with [`look`] while it runs.
 
 mod contents;
 pub mod device;
@@ -31,7 +32,7 @@ pub use label::Label;
 
 /// The first data file of a drive, in its directory.
 pub const DATA_FILE: &str = "basalt.data";
-/// Says in an empty directory that the drive that stood there is gone for good.
+/// The marker file in an empty directory that declares its previous drive permanently lost.
 pub const GIVEN_UP_FILE: &str = "basalt.replace";
 /// The least that `BASALT_FILE_SIZE_MAX` may say.
 const FILE_BYTES_MIN: u64 = 16 << 20;
@@ -64,7 +65,7 @@ pub enum State {
     Refused(Fault),
 }
 
-/// One place of the topology.
+/// A local drive location and its state at start-up.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Drive {
     pub path: PathBuf,
@@ -84,7 +85,7 @@ pub struct Drive {
     pub label: Option<Label>,
 }
 
-/// What is accepted of a directory, for as long as the node runs.
+/// The requirements on a drive directory, fixed while the node runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Terms {
     /// The operator accepts file systems that are not fit for data.
@@ -101,19 +102,19 @@ pub(crate) fn file_max(environment: &Environment) -> Result<Option<BlockCount>, 
     match crate::memory::parse(variable.value).filter(|bytes| *bytes >= FILE_BYTES_MIN) {
         Some(bytes) => Ok(Some(BlockCount(bytes / BLOCK_BYTES as u64))),
         None => Err(Refusal::usage(
-            format!("{}={} cannot be understood", variable.name, variable.value),
+            format!("{}={} is not valid", variable.name, variable.value),
             "it is not a size of 16MiB or more",
             "write it as 4TiB, or leave it out to use the limit of the file system",
         )),
     }
 }
 
-/// Takes back a directory that this start made.
+/// Removes a directory that this start created.
 pub fn unmake(path: &Path) -> io::Result<()> {
     fs::remove_dir(path)
 }
 
-/// What stands at the place of a drive now. Makes nothing.
+/// The current state of a drive location. Creates nothing.
 pub fn look(path: &Path, terms: Terms) -> State {
     let state = || {
         if device::is_meant(path) {
@@ -132,6 +133,11 @@ pub fn look(path: &Path, terms: Terms) -> State {
 }
 
 impl Drive {
+    /// Whether the location already held a drive when the process started.
+    pub fn was_formatted(&self) -> bool {
+        self.state == State::Ours
+    }
+
     fn new(path: &Path, state: State, device: u64, allow_buffered: bool) -> Self {
         let terms = Terms { allow_buffered, may_be_on_root: true };
         let path = path.to_path_buf();
@@ -229,7 +235,7 @@ fn holds_drive(path: &Path) -> bool {
     }
 }
 
-/// Where the bytes of the drive at `path` stand.
+/// The data file or block device of the drive at `path`.
 pub fn storage_of(path: &Path) -> PathBuf {
     if device::is_meant(path) { path.to_owned() } else { path.join(DATA_FILE) }
 }
@@ -251,9 +257,9 @@ impl Directory {
     fn open_or_make(path: &Path) -> Result<Self, Fault> {
         make_durably(path).map_err(|error| {
             Fault::new(
-                format!("the directory is not there and cannot be made: {error}"),
-                "mount the drive, or make the directory and give it with chown to the user that \
-                 the server runs as",
+                format!("the directory does not exist and cannot be created: {error}"),
+                "mount the drive, or create the directory and chown it to the user that the \
+                 server runs as",
             )
         })?;
         Self::open(path)
@@ -268,7 +274,7 @@ impl Directory {
         let metadata = file.metadata().map_err(|error| unreadable(path, &error))?;
         let (device, inode) = (metadata.dev(), metadata.ino());
         if fs::metadata("/").is_ok_and(|root| (root.dev(), root.ino()) == (device, inode)) {
-            return Err(Fault::new("it is the root directory", "name a directory of its own"));
+            return Err(Fault::new("it is the root directory", "use a dedicated directory"));
         }
         Ok(Self { path: path.to_path_buf(), file, device, inode })
     }
@@ -290,7 +296,9 @@ impl Directory {
                  only"
             ))),
             Fitness::Unfit(name) => Err(Fault::new(
-                format!("it is on {name}, which cannot keep data as a drive must"),
+                format!(
+                    "it is on {name}, which lacks the durability or direct I/O that a drive needs"
+                ),
                 "use a directory on XFS or ext4 (in a container: a mounted volume); \
                  --allow-buffered accepts it for a trial",
             )),
@@ -342,7 +350,7 @@ pub fn check_stopped(path: &Path) -> Result<(), Refusal> {
 /// Refuses unless a new drive may be put into the directory, or on the device.
 pub fn check_vacant(path: &Path) -> Result<(), Refusal> {
     let refused = |fault: Fault| {
-        let what = format!("{} cannot be given to a new drive", path.display());
+        let what = format!("{} cannot be used for a replacement drive", path.display());
         Refusal::machine(what, fault.cause, fault.remedy)
     };
     let state = match device::is_meant(path) {
@@ -352,9 +360,9 @@ pub fn check_vacant(path: &Path) -> Result<(), Refusal> {
     match state.map_err(refused)? {
         State::Blank => Ok(()),
         _ => Err(refused(Fault::new(
-            "a drive stands there",
-            "leave it as it is: if it can be used, the server does so. If it is to be given up, put \
-             another disk in its place first",
+            "it already contains a drive",
+            "leave it as it is: the server uses the drive if it can. To replace the drive, put \
+             an empty disk in its place first",
         ))),
     }
 }
@@ -370,19 +378,19 @@ fn in_use(path: &Path, who: &str) -> Refusal {
 fn unreadable(path: &Path, error: &io::Error) -> Fault {
     let remedy = match error.kind() {
         ErrorKind::NotFound => {
-            "mount the drive or put the directory back; an empty directory in its place is filled \
-             from the other drives"
+            "mount the drive or put the directory back; an empty directory in its place is \
+             healed from the other drives"
         }
         ErrorKind::PermissionDenied => &handing_over(path),
-        _ => "check the drive and its file system; dmesg tells of device errors",
+        _ => "check the drive and its file system; see dmesg for device errors",
     };
     Fault::new(format!("the directory cannot be read: {error}"), remedy)
 }
 
 fn not_mounted() -> Fault {
     Fault::new(
-        "it is empty and on the root file system, while drives have file systems of their own: its \
-         own is probably not mounted",
+        "it is empty and on the root file system, while other drives have their own file \
+         systems: it is probably not mounted",
         "mount its file system",
     )
 }
@@ -409,7 +417,7 @@ fn make_durably(path: &Path) -> io::Result<()> {
     File::open(parent)?.sync_all()
 }
 
-/// What a kind of file system is worth as the home of a drive.
+/// How suitable a file system type is for a drive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fitness {
     Proven,
@@ -460,8 +468,8 @@ fn check_distinct(paths: &[PathBuf], opened: &[Result<Place, Fault>]) -> Result<
             return Err(Refusal::machine(
                 format!("{} and {} are the same {kind}", other.display(), path.display()),
                 format!(
-                    "a link or a mount makes one {kind} appear twice; as two drives it would be \
-                     one loss away from losing two shards"
+                    "a link or a mount makes one {kind} appear twice; a single failure would \
+                     lose two shards"
                 ),
                 format!("name each {kind} once"),
             ));

@@ -1,5 +1,5 @@
-//! How a node ends when an administrator says so: as by a signal, so requests under way are finished first. Where the
-//! whole deployment is restarted, one node goes after the other.
+//! Stops or restarts nodes at an administrator's request. As with a signal, requests in flight
+//! finish first. A deployment restarts one node at a time.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(25);
 const ABSENT: &str = "it is not connected";
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What comes after a node has stopped.
+/// The action to take after the node has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
     ForGood,
@@ -31,7 +31,7 @@ pub enum Ended {
     ToStart,
 }
 
-/// Ends this process. All clones are one.
+/// A handle that stops this process. Clones share their state.
 #[derive(Clone, Default, Debug)]
 pub struct Ending(Arc<State>);
 
@@ -46,7 +46,7 @@ impl Ending {
     pub(super) fn end(&self, restarts: bool) {
         self.0.restarts.store(restarts, Ordering::SeqCst);
         if let Err(error) = kill_process(getpid(), Signal::TERM) {
-            tracing::error!(%error, "this process cannot end itself");
+            tracing::error!(%error, "cannot signal this process to stop");
         }
     }
 
@@ -55,11 +55,12 @@ impl Ending {
     }
 }
 
-/// Why something was not done to a node, by node.
+/// The result for each node.
 pub(crate) type Outcomes = Vec<Result<(), String>>;
 
-/// Has every other node end and then this one, and answers when this one begins to. Where they are to start again, each goes
-/// when the one before it serves. A round that takes long goes on behind the answer, which then tells of the absent alone.
+/// Stops all other nodes and then this one, and returns when this node begins to stop. For a
+/// restart, each node waits until the previous one serves. A long operation continues in the
+/// background; the result then reports only offline nodes.
 pub(crate) async fn end_all(
     (nodes, places): (&Nodes, &Places),
     (restarts, is_dry): (bool, bool),
@@ -93,24 +94,28 @@ struct Round {
 impl Round {
     async fn run(self, ending: &Ending) -> Outcomes {
         let Self { nodes, places, restarts } = self;
-        let mut outcomes =
-            vec![Err("the round has ended before it".to_owned()); places.nodes.len()];
+        let mut outcomes = vec![
+            Err("the operation ended before it reached this node".to_owned());
+            places.nodes.len()
+        ];
         for node in places.all_nodes().filter(|node| *node != places.this) {
             let (name, outcome) = (places.endpoint(node), &mut outcomes[usize::from(node.0)]);
             *outcome = nodes.order(node, &Call::End { restarts }).await;
             if let Err(reason) = outcome {
-                tracing::warn!("node {name} goes on as it was, end it by hand: {reason}");
+                tracing::warn!(
+                    "node {name} was not stopped; stop or restart it manually: {reason}"
+                );
             } else if restarts && !is_back(&nodes, node).await {
                 let seconds = BACK_WITHIN.as_secs();
                 tracing::error!(
-                    "node {name} does not serve {seconds} s after its restart: see its log. The nodes behind it, and this \
-                     one, are not restarted"
+                    "node {name} is not serving {seconds} s after its restart: see its log. The \
+                     remaining nodes, including this one, are not restarted"
                 );
-                *outcome = Err("it has not come back".to_owned());
+                *outcome = Err("it did not come back online".to_owned());
                 ending.0.is_at_it.store(false, Ordering::SeqCst);
                 return outcomes;
             } else {
-                tracing::info!(restarts, "node {name} was ended");
+                tracing::info!(restarts, "node {name} was stopped");
             }
         }
         ending.end(restarts);

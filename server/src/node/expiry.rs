@@ -1,8 +1,8 @@
-//! When buckets are gone through for what their lifecycle rules make due, and by whom: the node that has the first drive
-//! of the first set that answers. Buckets take turns page by page, so that none waits for a large one. The sweep of tiers
-//! has its turn among them.
+//! Schedules lifecycle passes. They run on the node with the first responding drive of the first
+//! erasure set. Buckets and the tier sweep take turns page by page, so a large bucket delays no
+//! other.
 //!
-//! Nothing that is safe depends on the pauses, or on there being only one who does it.
+//! Safety depends neither on the pauses nor on only one node running the passes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl Default for ExpiryPace {
 }
 
 impl ExpiryPace {
-    /// By MinIO's word for its scanner.
+    /// The pace for a MinIO scanner speed setting.
     pub fn of_speed(word: &str) -> Self {
         let (seconds, rest_factor) = match word.trim() {
             "fastest" => (1, 0),
@@ -69,7 +69,7 @@ pub async fn expire_forever<M: Mailbox, R: Runtime>(
         if let Some(under_way) = &mut sweep {
             let began = runtime.now();
             let step = under_way.step().await;
-            if step.inspect_err(|error| tracing::debug!(%error, "tiers are swept later"))
+            if step.inspect_err(|error| tracing::debug!(%error, "tier sweep postponed"))
                 != Ok(false)
             {
                 sweep = None;
@@ -133,7 +133,7 @@ fn noted<M: Mailbox, R: Runtime, T>(
     outcome: Result<T>,
 ) -> Option<T> {
     if let Some(error) = outcome.as_ref().err().filter(|error| **error != Error::NoSuchBucket) {
-        tracing::warn!(bucket, %error, "lifecycle rules were not applied; it is tried again");
+        tracing::warn!(bucket, %error, "lifecycle rules were not applied; will retry");
         store.count_expiry(|counts| counts.failures += 1);
     }
     outcome.ok()

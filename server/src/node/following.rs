@@ -1,4 +1,4 @@
-//! Has a core go by the settings that are stored, whenever they change.
+//! Applies the stored settings to a core whenever they change.
 
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_net::cores::CoreMailbox;
@@ -9,7 +9,7 @@ use super::{Adjusted, CoreServer};
 use crate::object::Store;
 use crate::settings::{self, Adjustable};
 
-/// From the call on it goes by those of the environment.
+/// Applies the environment's settings immediately, and stored settings as they change.
 pub(super) fn follow(
     store: Store<CoreMailbox, GlommioRuntime>,
     overview: Overview,

@@ -1,24 +1,24 @@
-//! What a node makes of the drives that stand at the seats when it starts, its own and those that other
-//! nodes tell of: a new deployment, an old one, one that a pool was added to, something to wait for, or a
-//! refusal. A pure function of what was found, so that every case is a test.
+//! Decides how a node starts, from its own drives and those that peers report: format a new
+//! deployment, open an existing one, format an added pool, wait, or fail. The decision is a pure
+//! function, so every case can be tested.
 //!
-//! Sets are formed in two steps: all of their drives are formatted as *forming*, then all are marked
-//! formed. A crash in between leaves either no formed drive, and formation begins anew, or at least
-//! one, which proves that all were formatted. How the first node has the others do that is
-//! [`super::founding`].
+//! Erasure sets are initialised in two steps: all drives are formatted as *forming*, then all are
+//! marked *formed*. A crash in between leaves either no formed drive, and the process restarts, or
+//! at least one, which proves that all were formatted. [`super::founding`] has the protocol between
+//! nodes.
 //!
-//! **No set is formed twice**, however many of its drives are blank or gone. Sets are formed in the order
-//! of the command line: some by the first start, the others behind them when their pool is added. A drive
-//! keeps how many sets there are ([`SetCount`]): from its format on, and each time it is opened, before it
-//! answers anything. The last sets are formed when none of their drives is formed, and R drives of every
-//! set before them are there and none of those knows of them. For a set of the first start that is never so,
-//! as each drive of the deployment was formatted with it. An added set holds nothing before the layout
-//! gives it partitions; that is decided by W drives of set 0, all opened among more sets, and one of them
-//! is among any R (R + W > D). So a set that nobody knows of holds nothing, and one that is known and
-//! whose drives are all blank is left alone and reported.
+//! **No set is formed twice**, however many of its drives are blank or missing. Sets are formed in
+//! command-line order, at the first start or when their pool is added. A drive records the number
+//! of sets ([`SetCount`]) when it is formatted and each time it is opened, before it serves any
+//! request. Trailing sets are formed only if none of their drives is formed, R drives of every
+//! earlier set are present, and none of those records them. That never holds for a set of the first
+//! start, because every drive was formatted with a count that includes it. An added set stores
+//! nothing until the layout assigns it partitions. W drives of set 0 decide that, all opened with
+//! the higher count, and any R drives include one of them (R + W > D). So an unrecorded set is
+//! empty, and a recorded set whose drives are all blank is reported and left untouched.
 //!
-//! A node of several asks the others again and again, and calls [`decide`] with what it knows then, until
-//! the answer is not to wait. A node alone knows everything at once ([`plan`]).
+//! A cluster node polls its peers and calls [`decide`] until the decision is not to wait. A single
+//! node decides at once ([`plan`]).
 
 pub mod arrangement;
 mod hindrance;
@@ -35,7 +35,7 @@ use basalt_net::wire::message::Standing;
 
 pub use hindrance::{Occasion, Refusal, Waiting};
 
-/// Who a formatted drive says it is.
+/// The identity in a formatted drive's superblock.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
     pub drive: DriveId,
@@ -61,7 +61,7 @@ impl Identity {
     }
 }
 
-/// What stands at a drive's place.
+/// The contents of a drive location.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Found {
     Blank,
@@ -130,13 +130,13 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// What its drives are to know once all of this is formed.
+    /// The set count that drives record once the plan is carried out.
     pub fn set_count(&self) -> SetCount {
         SetCount { founded: self.founded_sets, formed: count(self.maps.len()) }
     }
 }
 
-/// Who founds: the node that the command line names first.
+/// The node that coordinates formatting: the first on the command line.
 pub const FOUNDER: NodeIndex = NodeIndex(0);
 
 /// What a node does next at its start.
@@ -160,8 +160,8 @@ pub fn plan(found: &[Vec<Found>], random: impl FnMut() -> u128) -> Result<Plan, 
     }
 }
 
-/// Decides what the node `here` does next, from what it `found` at each seat and the node of each seat,
-/// by set, then by position. `random` draws ids.
+/// Decides the next step of node `here`. `found` and `nodes` are indexed by set, then by position.
+/// `random` generates ids.
 pub fn decide(
     found: &[Vec<Found>],
     nodes: &[Vec<NodeIndex>],
@@ -225,8 +225,10 @@ fn form(
         let reason = match place {
             Found::Unusable(reason) => reason.clone(),
             Found::Ours(identity) if identity.is_of_formed_set() => format!(
-                "a drive of deployment {}, set {}, place {} stands here",
-                identity.deployment, identity.set.0, identity.position.0
+                "it contains a drive of deployment {}, set {}, position {}",
+                identity.deployment,
+                u32::from(identity.set.0) + 1,
+                identity.position.0
             ),
             Found::Blank | Found::Ours(_) | Found::Unreached => continue,
         };
@@ -429,8 +431,8 @@ fn deployment(found: &[Vec<Found>]) -> Result<DeploymentId, Refusal> {
 
 type Seat = (DeploymentId, SetIndex, DriveIndex);
 
-/// Of each drive of the deployment that [`arrangement`] could not give its own seat: where it is, and where it belongs,
-/// by the `names` of the seats.
+/// Describes each drive that [`arrangement`] could not assign to its position: where it is and
+/// where it belongs, using `names`.
 pub fn misplaced(found: &[Vec<Found>], plan: &Plan, names: &[Vec<String>]) -> Vec<String> {
     let name = |set: SetIndex, position: DriveIndex| {
         names.get(usize::from(set.0))?.get(usize::from(position.0))
@@ -448,21 +450,25 @@ fn step((deployment, set, position): Seat, found: &Found, map: &SetMap) -> Step 
         Found::Unreached => Step::Leave,
         Found::Unusable(reason) => Step::Refuse(reason.clone()),
         Found::Blank if map.epoch == Epoch(0) => Step::Refuse(format!(
-            "set {} was formed, and no drive of it is here: this one is not formatted, for there is \
-                 nothing to repair it from. Put the drives of the set back",
-            set.0
+            "all drives of set {} are missing, so this empty drive cannot be healed and is not \
+             formatted. Put the drives of the set back",
+            set.0 + 1
         )),
         Found::Blank => Step::Join,
         Found::Ours(identity) if identity.deployment != deployment => Step::Refuse(format!(
-            "this drive belongs to deployment {}, and this one is {deployment}. Put the right drive \
-             here, or move this one aside to have a new one filled in its place",
+            "this drive belongs to deployment {}, but this deployment is {deployment}. Put the \
+             right drive here, or replace this one with an empty drive to have it healed",
             identity.deployment
         )),
         Found::Ours(identity) if (identity.set, identity.position) != (set, position) => {
             Step::Refuse(format!(
-                "this drive belongs to set {}, place {}; here should be set {}, place {}. \
-                 Put it into the node that has that place, or take it out if that place has its drive",
-                identity.set.0, identity.position.0, set.0, position.0
+                "this drive belongs to set {}, position {}, but its path is for set {}, \
+                 position {}. Move it to the node that has its position, or remove it if that \
+                 position already has a drive",
+                u32::from(identity.set.0) + 1,
+                identity.position.0,
+                set.0 + 1,
+                position.0
             ))
         }
         Found::Ours(identity) => {

@@ -1,8 +1,8 @@
-//! How the nodes of a cluster agree on a start, before any of them serves: docs/internals/cluster.md, "Start". What
-//! is decided is [`formation`]'s, and what a node lets the founder do [`founding`]'s; this file carries
-//! questions and orders, and tells the operator what is waited for.
+//! Cluster bootstrap: nodes agree on a start before any of them serves (docs/internals/cluster.md).
+//! [`formation`] makes the decision and [`founding`] validates the coordinator's commands. This
+//! module exchanges the messages and logs what the node is waiting for.
 //!
-//! Meanwhile the node listens: peers get answers, clients are told to come later.
+//! Meanwhile the node answers peers and returns 503 to clients.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -71,7 +71,7 @@ pub(super) async fn agree(
     let agreed = starting.agree(config).await;
     for listening in listening {
         if let Err(error) = listening.end().await {
-            tracing::warn!(%error, "a connection may be left without an answer");
+            tracing::warn!(%error, "the start-up listener did not close cleanly; a connection may get no response");
         }
     }
     let mut plan = agreed?;
@@ -88,16 +88,16 @@ fn leave_missing(drive: &Drive, step: &mut Step) {
         return;
     }
     if let Err(error) = drives::unmake(&drive.path) {
-        tracing::warn!(drive = %drive.path.display(), %error, "its directory was made and stays");
+        tracing::warn!(drive = %drive.path.display(), %error, "cannot remove the drive directory that this start created");
     }
     *step = Step::Refuse(
-        "its directory is not there. Mount the drive; an empty directory in its place is filled from \
-         the other drives"
+        "its directory does not exist. Mount the drive; an empty directory in its place is \
+         healed from the other drives"
             .to_owned(),
     );
 }
 
-/// The drives of this node, by their seats.
+/// This node's drives with their positions.
 pub(super) fn own_seats(config: &NodeConfig) -> OwnSeats {
     let sets = config.sets.iter().zip(0u16..).map(|(seats, set)| (SetIndex(set), seats));
     let own = sets.flat_map(|(set, seats)| {
@@ -107,7 +107,7 @@ pub(super) fn own_seats(config: &NodeConfig) -> OwnSeats {
     own.collect()
 }
 
-/// The node of each seat, by set, then by position.
+/// The node of each drive, by set, then by position.
 pub(super) fn nodes(config: &NodeConfig, this: NodeIndex) -> Vec<Vec<NodeIndex>> {
     let node = |seat: &Seat| match seat {
         Seat::Here(_) => this,
@@ -124,7 +124,7 @@ struct Starting {
     nodes: Vec<Vec<NodeIndex>>,
 }
 
-/// This node's own part.
+/// The local side of bootstrap.
 #[derive(Clone)]
 struct Here {
     runtime: GlommioRuntime,
@@ -135,7 +135,7 @@ struct Here {
     turns: Rc<Mutex<()>>,
 }
 
-/// What peers are told of this node.
+/// The bootstrap service offered to peers.
 #[derive(Clone)]
 struct ToPeers {
     identity: Identity,
@@ -145,7 +145,7 @@ struct ToPeers {
 /// Tells a client on a secure connection to come later.
 async fn turn_away(stream: &impl Stream) {
     if let Err(error) = stream.write(&[IoSlice::new(COME_LATER)]).await {
-        tracing::debug!(%error, "a client was not told to come later");
+        tracing::debug!(%error, "cannot send 503 to a client during start-up");
     }
 }
 
@@ -168,7 +168,10 @@ impl Starting {
                         tell_formed(config, &plan);
                         continue;
                     }
-                    Err(trouble) => tracing::warn!(trouble, "the drives are not formed yet"),
+                    Err(trouble) => tracing::warn!(
+                        trouble,
+                        "formatting the drives did not complete; will retry"
+                    ),
                 },
                 Decision::Wait(waiting) => {
                     let waiting = self.describe(&waiting);
@@ -193,7 +196,7 @@ impl Starting {
         for node in waiting.nodes() {
             let name = self.peers.name(node);
             let trouble = self.peers.trouble(node);
-            let trouble = trouble.unwrap_or_else(|| "it is looking at its drives".to_owned());
+            let trouble = trouble.unwrap_or_else(|| "it is examining its drives".to_owned());
             text.push_str(&format!("; {name} (node {}): {trouble}", node.0 + 1));
         }
         text
@@ -229,7 +232,7 @@ impl Starting {
                     Some(CallAnswer::Done) => {}
                     Some(CallAnswer::Refused(reason)) => return Err(format!("{name}: {reason}")),
                     Some(_) => {
-                        return Err(format!("{name} answers oddly"));
+                        return Err(format!("{name} sent an unexpected response"));
                     }
                     None => return Err(format!("{name} does not answer")),
                 }
@@ -309,7 +312,7 @@ impl Here {
             Caller::Peer(stream) => self.serve(stream, to_peers).await,
             Caller::Client(stream) => {
                 if let Err(error) = stream.write_all(COME_LATER).await {
-                    tracing::debug!(%error, "a client was not told to come later");
+                    tracing::debug!(%error, "cannot send 503 to a client during start-up");
                 }
             }
             Caller::Nobody => {}
@@ -336,7 +339,7 @@ impl Here {
                 self.mark(ticket, deployment, first).await.map(|()| CallAnswer::Done)
             }
             Call::Describe | Call::End { .. } | Call::Tell { .. } | Call::Freeze { .. } => {
-                Err("this node does not serve yet".to_owned())
+                Err("this node is still starting".to_owned())
             }
         };
         carried_out.unwrap_or_else(CallAnswer::Refused)
@@ -381,7 +384,8 @@ impl Here {
         let _turn = self.turns.lock().await;
         let formatting = self.seats_from(first).map(|(set, position, drive)| async move {
             let map = maps.get(usize::from(set.0 - first.0)).ok_or("the plan lacks a set")?;
-            let member = map.drives.get(usize::from(position.0)).ok_or("the plan lacks a seat")?;
+            let member =
+                map.drives.get(usize::from(position.0)).ok_or("the plan lacks a drive position")?;
             let host = self.host(deployment, sets, *set, *position, drive);
             let formatted = host.found(member.drive, map.clone()).await;
             formatted.map_err(|error| format!("{}: {error}", host.name()))
@@ -405,7 +409,9 @@ impl Here {
             match host.open().await {
                 Ok(()) => host.close().await,
                 // It is marked when it is opened later.
-                Err(error) => tracing::warn!(drive = host.name(), %error, "not marked yet"),
+                Err(error) => {
+                    tracing::warn!(drive = host.name(), %error, "drive not marked as formatted yet")
+                }
             }
         });
         join_all(marking).await;
@@ -445,12 +451,12 @@ impl Service for Here {
     }
 }
 
-/// Says what a start has formed.
+/// Logs the deployment or pools that this start formatted.
 pub(super) fn tell_formed(config: &NodeConfig, plan: &Plan) {
     let Some(first) = plan.forms.map(|set| usize::from(set.0)) else { return };
     if first == 0 {
         let drives: usize = config.sets.iter().map(Vec::len).sum();
-        tracing::info!(deployment = %plan.deployment, drives, "deployment formed");
+        tracing::info!(deployment = %plan.deployment, drives, "deployment formatted");
         return;
     }
     let mut end = 0;
@@ -459,7 +465,7 @@ pub(super) fn tell_formed(config: &NodeConfig, plan: &Plan) {
         end += sets;
         if start < end {
             let drives: usize = config.sets[start..end].iter().map(Vec::len).sum();
-            tracing::info!("pool {pool} was added: {drives} drives formed");
+            tracing::info!("pool {pool} was added: {drives} drives formatted");
         }
     }
 }
@@ -468,8 +474,8 @@ pub(super) fn tell_misplaced(config: &NodeConfig, found: &[Vec<Found>], plan: &P
     let misplaced = formation::misplaced(found, plan, &config.names);
     if !misplaced.is_empty() {
         tracing::error!(
-            "drives belong to another node, or to a place that has its drive already. They stay offline \
-             and are not written to: {}. Move them to their node, or take them out",
+            "drives belong to another node, or to a position that already has a drive. They \
+             stay offline and are not written to: {}. Move them to their node, or remove them",
             misplaced.join("; ")
         );
     }

@@ -1,28 +1,27 @@
-//! What a node lets the founder do to its drives when sets are formed, by a first start or for a pool that
-//! is added: format them, and mark them as formed. Plain state; whoever holds it looks at drives, formats
-//! and answers.
+//! The state machine that decides when the coordinator may format this node's drives and mark them
+//! as formed, at a first start or for an added pool. The caller does the I/O.
 //!
-//! An order names the first set that is formed, and concerns this node's drives of that set and those
-//! behind it: the *new* ones. Its other drives are formed, and nothing here touches them.
+//! A command names the first set to format and applies to this node's drives in that set and later
+//! ones, the *new* drives. Other drives are already formed and are never touched.
 //!
-//! The founder asks every node what stands at its seats, and sends a *ticket* along, a number that it has
-//! never used. Its orders carry the ticket of the question that they follow from. A node obeys only the
-//! ticket of the last question that it has answered, and formats once for it, so an order that arrives
-//! late, from an attempt that was given up or from a former life of the founder, does nothing: what the
-//! node told in its last answer still holds when an order of that ticket arrives.
+//! The coordinator queries every node's drives with a *ticket*, a round id that it has never used.
+//! Its commands carry the ticket of the query that they follow. A node accepts only the ticket of
+//! the last query that it answered, and formats once per ticket. A late command from an abandoned
+//! attempt or an earlier coordinator process therefore has no effect, and the node's last answer is
+//! still true when an accepted command arrives.
 //!
-//! The founder, with the answers of every node: `formation::decide`; if that says to form, an order to
-//! format to every node; when all have obeyed, an order to mark to every node; then it asks again,
-//! whatever came of it.
+//! If the answers of all nodes call for formatting, the coordinator sends every node a format
+//! command and, once all have succeeded, a mark command. It then queries again, whatever the
+//! outcome.
 
 use basalt_net::node::NodeIndex;
 
 use super::formation::{FOUNDER, Found};
 
-/// The number that ties an order to a question. Drawn at random for each round of questions.
+/// The random id of a bootstrap round, which ties a command to a query.
 pub type Ticket = u128;
 
-/// The state of one node, from its first look at its drives until it serves.
+/// A node's bootstrap state, from examining its drives until it serves.
 #[derive(Debug, Default)]
 pub struct Ground {
     stage: Stage,
@@ -43,22 +42,22 @@ enum Stage {
     Closed,
 }
 
-/// Why a node does not do what it was asked.
+/// Why a node rejects a bootstrap request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Declined {
     #[error("it is formatting its drives")]
     Busy,
-    #[error("the order is not of the last question that this node answered")]
+    #[error("the command belongs to an outdated bootstrap round")]
     Stale,
-    #[error("a drive of this node that should be new is formed, or cannot be used")]
+    #[error("a drive of this node that should be empty is already formatted or is unusable")]
     NotBlank,
     #[error("this node has started")]
     Started,
 }
 
 impl Ground {
-    /// `asker` wants to know what stands at the seats of this node. The drives may be looked at and told
-    /// of, unless that is declined. Only the founder's question opens the ground for its orders.
+    /// Registers a query by `asker` for this node's drives. On success the caller may examine and
+    /// report them. Only the coordinator's query enables later commands.
     pub fn question(&mut self, asker: NodeIndex, ticket: Ticket) -> Result<(), Declined> {
         match self.stage {
             Stage::Busy(_) => Err(Declined::Busy),
@@ -71,8 +70,8 @@ impl Ground {
         }
     }
 
-    /// An order to format the new drives of this node, at whose seats `found` stands right now. If it is
-    /// accepted, [`Self::formatted`] has to say how it went.
+    /// Validates a command to format the new drives, whose current contents are `found`. On success
+    /// the caller must report the outcome to [`Self::formatted`].
     pub fn format(&mut self, ticket: Ticket, found: &[Found]) -> Result<(), Declined> {
         self.obey(Stage::Asked(ticket))?;
         let is_free = |found: &Found| match found {
@@ -105,8 +104,8 @@ impl Ground {
         self.stage = Stage::Idle;
     }
 
-    /// The node goes on to open its drives: no order is obeyed from now on. Declined while one is being
-    /// carried out: look again afterwards.
+    /// Ends bootstrap, after which no command is accepted. Fails while a command is running; the
+    /// caller then examines the drives again.
     pub fn close(&mut self) -> Result<(), Declined> {
         match self.stage {
             Stage::Busy(_) => Err(Declined::Busy),

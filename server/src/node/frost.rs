@@ -1,4 +1,4 @@
-//! Holds up the requests of S3 until an administrator lets them go on: on this node, or on all.
+//! Freezes and unfreezes S3 requests at an administrator's request, on this node or on all nodes.
 
 use std::rc::Rc;
 
@@ -21,14 +21,14 @@ impl Frost {
         Self { gathering, nodes, places }
     }
 
-    /// On this node.
+    /// Freezes or unfreezes this node.
     pub(super) async fn set(self, is_frozen: bool) -> Result<(), String> {
-        tracing::info!("requests of S3 {}", if is_frozen { "wait" } else { "go on" });
+        tracing::info!("S3 requests are {}", if is_frozen { "frozen" } else { "unfrozen" });
         let known = self.gathering.ask_all(Question::Freeze(is_frozen)).await;
-        known.map(drop).ok_or_else(|| "not all of its cores answer".to_owned())
+        known.map(drop).ok_or_else(|| "not all of the node's cores responded".to_owned())
     }
 
-    /// On every node; or says of one why not.
+    /// Freezes or unfreezes every node, and returns each node's result.
     pub(crate) async fn set_all(self, is_frozen: bool) -> Vec<Result<(), String>> {
         let nodes = self.places.all_nodes().map(|node| {
             let frost = self.clone();

@@ -1,5 +1,5 @@
-//! Gathers what the cores know of their requests. Each core's counters and traces are its own; whoever needs
-//! those of all asks every core by a message and is answered by one, so nothing is shared while nobody asks.
+//! Collects counters and traces from all cores. Each core owns its data and answers queries by
+//! message, so cores share nothing between queries.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ const QUEUE_WORDS: usize = 64;
 /// How long all cores may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What cores say to each other.
+/// A query or reply between cores.
 pub(super) enum Word {
     Ask { from: CoreId, ticket: u64, question: Question },
     Answer { ticket: u64, known: Known },
@@ -53,7 +53,7 @@ pub(super) enum Question {
     Pulse,
 }
 
-/// What a core answers to it.
+/// A core's reply to a query.
 pub(super) enum Known {
     Counts(Box<Counts>),
     Background(Box<Background>),
@@ -65,7 +65,7 @@ pub(super) fn queues(cores: u16) -> (Outbox<Word>, Vec<Inlet<Word>>) {
     outbox(cores, QUEUE_WORDS)
 }
 
-/// One core's part in it.
+/// One core's handle for sending and answering queries.
 #[derive(Clone)]
 pub(super) struct Gathering {
     shared: Rc<Shared>,
@@ -78,7 +78,7 @@ struct Shared {
     open: RefCell<Open>,
 }
 
-/// Questions of this core that are not answered by all yet.
+/// This core's queries that still await replies.
 #[derive(Default)]
 struct Open {
     last_ticket: u64,

@@ -1,6 +1,6 @@
-//! Brings keys to sets that were added to the deployment, and tells how far that is (docs/operating/pools.md). On each
-//! set's drives the node works that has the first of them that answers; should two work at once, they do the
-//! same.
+//! Rebalancing: moves keys to added erasure sets and reports progress (docs/operating/pools.md).
+//! For each set it runs on the node with the first responding drive. If two nodes run it at once,
+//! they make the same changes.
 
 pub(crate) mod moved;
 
@@ -46,7 +46,9 @@ async fn keep_forever<M: Mailbox, R: Runtime>(
         let Some(moved) = moved.get().filter(|moved| Some(*moved) != written) else { continue };
         match moved.write(store, set).await {
             Ok(()) => written = Some(moved),
-            Err(error) => tracing::debug!(set = set.0, %error, "what has moved is told later"),
+            Err(error) => {
+                tracing::debug!(set = set.0, %error, "rebalancing progress not saved; will retry")
+            }
         }
     }
 }
@@ -75,7 +77,7 @@ impl<M: Mailbox, R: Runtime> Growth<'_, M, R> {
                 Ok(true) => LOOK_SOON,
                 Ok(false) => LOOK_LATER,
                 Err(error) => {
-                    tracing::info!(set = set.0, %error, "keys do not move on for now; trying again");
+                    tracing::info!(set = set.0, %error, "rebalancing interrupted; will retry");
                     LOOK_SOON
                 }
             };
@@ -135,7 +137,7 @@ impl<M: Mailbox, R: Runtime> Growth<'_, M, R> {
                 from = one.from.0,
                 to = one.to.0,
                 partitions = one.partitions.len(),
-                "keys begin to move to a set that was added"
+                "rebalancing started: moving keys to a new erasure set"
             );
         }
     }
@@ -159,26 +161,31 @@ impl<M: Mailbox, R: Runtime> Growth<'_, M, R> {
                     moved = walked.moving - walked.failed,
                     keys_per_s,
                     left_s = left_ms / 1000,
-                    "keys are moving"
+                    "rebalancing: moving keys"
                 );
             }
         });
         let walked = walked.await?;
         let (from, to, keys, failed) = (one.from.0, one.to.0, walked.moving, walked.failed);
         if failed > 0 {
-            tracing::info!(from, to, failed, "some keys could not be moved yet; looking again");
+            tracing::info!(
+                from,
+                to,
+                failed,
+                "rebalancing: some keys could not be moved; will retry"
+            );
         } else if !walked.unheard.is_empty() {
             let drives: Vec<u8> = walked.unheard.iter().map(|drive| drive.0).collect();
             tracing::warn!(
                 from,
                 to,
                 ?drives,
-                "keys have moved, but for what these drives of the set may know alone: bring them back, or \
-                 replace them"
+                "rebalancing is waiting for drives that may hold keys that no other drive has: \
+                 bring them online, or replace them"
             );
         } else {
             self.note(|moved| Moved { keys: moved.keys + keys, keys_of_open_move: 0, ..moved });
-            tracing::info!(from, to, keys, "keys have moved; what is stored of them follows");
+            tracing::info!(from, to, keys, "rebalancing: keys have moved; object data moves next");
         }
         Ok(walked)
     }
@@ -197,20 +204,20 @@ impl<M: Mailbox, R: Runtime> Growth<'_, M, R> {
                     objects = followed.ended,
                     bytes = followed.bytes,
                     bytes_per_s,
-                    "payload follows keys that have moved"
+                    "rebalancing: moving object data"
                 );
             }
         });
         let followed = followed.await?;
         if followed.ended > 0 {
             let (objects, bytes) = (followed.ended, followed.bytes);
-            tracing::info!(set = set.0, objects, bytes, "payload has followed its keys");
+            tracing::info!(set = set.0, objects, bytes, "rebalancing: object data has moved");
         }
         Ok(followed)
     }
 }
 
-/// When something was told last, and how fast it has gone since the beginning.
+/// The time of the last progress report and the average rate.
 struct Report {
     began: Moment,
     told: Moment,

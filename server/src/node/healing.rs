@@ -131,7 +131,7 @@ impl<M: Mailbox, R: Runtime> Healer<M, R> {
             candidates.retain(|one| one.margin >= band.lowest);
             self.heal(candidates).await;
             if let Err(error) = self.store.fence_writers_of_the_lost(self.set).await {
-                tracing::debug!(set = self.set.0, %error, "map not renewed yet");
+                tracing::debug!(set = self.set.0, %error, "erasure set map not refreshed yet");
             }
             let Some(next) = page.next else { break };
             if self.triage.should_restart(self.store.runtime().now(), RESTART_AFTER) {

@@ -1,10 +1,11 @@
-//! One place for a drive in a set, through the drive's whole life: open, fenced, gone, back, replaced.
+//! The drive supervisor: manages one drive position as its drive is opened, fails, returns or is
+//! replaced.
 //!
-//! A host answers requests from the drive while there is one, and "unavailable" while there is none.
-//! It looks at its place once a second: a drive whose directory was renamed, deleted or overwritten is
-//! fenced, and so is one that does not answer, unless that is no fault of its own ([`super::silence`]);
-//! one that comes back is opened again; what else stands there may join the set ([`joining`]).
-//! A drive that was opened answers only after a check that it is not an old copy ([`rollback`]).
+//! The supervisor passes requests to an open drive and otherwise returns "unavailable". It checks
+//! the location once a second. It takes the drive offline if the directory was renamed, deleted or
+//! overwritten, or if the drive stops responding for no shared cause ([`super::silence`]). A drive
+//! that returns is reopened; another drive may join the set ([`joining`]). An opened drive serves
+//! only after a check that it is not an old copy ([`rollback`]).
 
 mod damage;
 mod index_repair;
@@ -39,7 +40,7 @@ use rollback::{Freshness, RollbackCheck, Screened};
 /// Naps for which what a drive has in memory is kept after it fell silent: a minute.
 const NAPS_KEPT: u32 = 240;
 
-/// The place a drive is put in: a directory or device of a machine, or its likeness in a simulation.
+/// A drive location: a directory, a block device, or a simulation of one.
 pub trait Bay: 'static {
     type Storage: Storage;
     /// What an operator reads: the path.
@@ -56,7 +57,7 @@ pub trait Bay: 'static {
     fn warn_earlier_releases(&self) {}
 }
 
-/// What a drive takes.
+/// The size parameters of a drive.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
     /// Memory for its index.
@@ -141,7 +142,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         })
     }
 
-    /// What an operator reads: the path.
+    /// The drive's path, for messages.
     pub fn name(&self) -> String {
         self.bay.name()
     }
@@ -151,9 +152,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         self.format(drive, map).await
     }
 
-    /// Opens the drive that stands in the bay. Whoever opens it knows that its deployment is formed; one
-    /// that a crash left without the mark gets it now. Without, it would count for nothing, should all
-    /// that have the mark be lost.
+    /// Opens the drive. The caller knows that the deployment is formed, so a drive that a crash
+    /// left unmarked is marked now. Otherwise it would be disregarded if all marked drives were
+    /// lost.
     pub async fn open(&self) -> Result<(), Error> {
         self.open_under(None, Freshness::Unchecked).await
     }
@@ -189,7 +190,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         self.drive().map(|drive| drive.map())
     }
 
-    /// What stands here, for other nodes that start.
+    /// The location's contents, as reported to starting peers.
     pub async fn found_here(&self) -> Found {
         match self.drive() {
             Some(drive) => Found::Ours(Identity {
@@ -216,7 +217,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     pub fn serve(self: Rc<Self>, mut request: Request) -> Served {
         let unavailable =
             |reason| Served::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })));
-        let Some(drive) = self.drive() else { return unavailable("the drive is down") };
+        let Some(drive) = self.drive() else { return unavailable("the drive is offline") };
         if self.is_candidate(&drive) && !asks_a_candidate(self.set, self.position, &request) {
             return unavailable("the drive has not joined its set");
         }
@@ -267,13 +268,15 @@ impl<B: Bay, R: Runtime> Host<B, R> {
 
     /// Ends the drive in an orderly way: everything durable, nothing left to replay.
     pub async fn close(&self) {
-        match self.state.replace(State::Down("the node stops".to_owned())) {
+        match self.state.replace(State::Down("the node is stopping".to_owned())) {
             State::Open(drive) => {
                 if let Err(error) = drive.close().await {
                     tracing::warn!(drive = self.bay.name(), %error, "drive was not closed cleanly");
                 }
             }
-            State::Silent(drive) => drive.fence(Error::Unavailable { reason: "the node stops" }),
+            State::Silent(drive) => {
+                drive.fence(Error::Unavailable { reason: "the node is stopping" })
+            }
             State::Down(_) => {}
         }
     }
@@ -291,9 +294,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         !drive.is_in_its_map(self.position)
     }
 
-    /// Looks after the place for as long as the core runs. `silences` are the node's. `patience`: for how
-    /// long after a start an empty place may be that of a drive that is mounted late, and a damaged drive may
-    /// only be read wrong.
+    /// Supervises the location while the core runs. `silences` is shared by the node. `patience` is
+    /// the grace period after start-up in which an empty location may still be mounted and damage
+    /// may prove transient.
     pub async fn watch<M: Mailbox>(
         self: Rc<Self>,
         store: Store<M, R>,
@@ -365,7 +368,8 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                         drive = self.bay.name(),
                         set = self.set.0,
                         silent_ms = silent.as_millis() as u64,
-                        "drive was slow to answer, as others were: what they share is busy"
+                        "several drives responded slowly; a shared controller or volume may be \
+                         busy"
                     );
                 }
                 return probed.map_err(|error| error.to_string());
@@ -406,7 +410,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 break;
             }
             *self.state.borrow_mut() = State::Open(drive.clone());
-            tracing::info!(drive = self.bay.name(), set = self.set.0, "drive is back");
+            tracing::info!(drive = self.bay.name(), set = self.set.0, "drive is back online");
             return Ok(());
         }
         Err(SILENT.to_owned())
@@ -432,7 +436,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         let is_here = self.has(drive);
         if is_here {
             *self.state.borrow_mut() = State::Down(reason.to_owned());
-            drive.fence(Error::Unavailable { reason: "the drive is fenced" });
+            drive.fence(Error::Unavailable { reason: "the drive was taken offline" });
         }
         is_here
     }
@@ -443,7 +447,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             set = self.set.0,
             position = self.position.0,
             reason,
-            "drive fenced: it is not used until it is whole again or replaced by an empty one"
+            "drive fenced (taken offline) until it recovers or is replaced by an empty drive"
         );
     }
 
@@ -466,7 +470,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
     }
 
-    /// Says once why the drive stays down.
+    /// Logs once why the drive stays offline.
     pub fn note_down(&self, reason: String) {
         let mut state = self.state.borrow_mut();
         if matches!(&*state, State::Down(known) if *known == reason) {
@@ -477,7 +481,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             set = self.set.0,
             position = self.position.0,
             reason,
-            "drive stays down"
+            "drive stays offline"
         );
         *state = State::Down(reason);
     }

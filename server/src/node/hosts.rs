@@ -1,6 +1,7 @@
-//! The drives that one core owns: opened side by side, served, and kept up in the background.
+//! Opens one core's drives concurrently, serves their requests and starts their background tasks.
 //!
-//! Invariant: what is done for a whole set is done by one core of a node, the first of its owners.
+//! Invariant: on each node, tasks for a whole erasure set run only on the first core that owns a
+//! drive of it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ use crate::settings::Adjustable;
 
 pub(super) type LocalHost = Rc<Host<LocalBay, GlommioRuntime>>;
 
-/// The host of a seat, if it is this node's.
+/// Creates the supervisor of a drive position, if the position is on this node.
 pub(super) fn host(
     runtime: &GlommioRuntime,
     config: &NodeConfig,
@@ -43,7 +44,7 @@ pub(super) fn host(
     Some(Host::new(bay, runtime.clone(), deployment, sets, set, position, sizes))
 }
 
-/// The hosts of the drives that one core owns.
+/// The supervisors of one core's drives.
 pub(super) type Hosts = Rc<BTreeMap<(SetIndex, DriveIndex), LocalHost>>;
 
 pub(super) fn own_hosts(runtime: &GlommioRuntime, shared: &Shared) -> Hosts {
@@ -87,10 +88,10 @@ pub(super) async fn open_hosts(hosts: &Hosts, plan: &Plan) {
     join_all(opening).await;
 }
 
-/// What holds on one core of what can be changed.
+/// One core's current values of the runtime settings.
 pub(super) type Adjusted = Rc<RefCell<Adjustable>>;
 
-/// Starts what runs in the background for the drives of this core.
+/// Starts the background tasks for this core's drives.
 pub(super) fn keep_up(
     runtime: &GlommioRuntime,
     hosts: &Hosts,
@@ -115,7 +116,19 @@ pub(super) fn keep_up(
         let seats = upkeep::Seats::new(nodes[usize::from(set.0)].clone(), here);
         let (peers, reach) = (peers.cloned(), shared.reach.clone());
         let all_speak = move |version| peers.as_ref().is_none_or(|peers| peers.all_speak(version));
-        runtime.spawn(upgrade::finish(store.clone(), set, seats.clone(), reach, all_speak));
+        let finish = upgrade::finish(store.clone(), set, seats.clone(), reach, all_speak);
+        // A set that this start formatted also gets its first generation, but that is no upgrade.
+        let was_formatted = config.sets[usize::from(set.0)]
+            .iter()
+            .any(|seat| seat.here().is_some_and(|drive| drive.was_formatted()));
+        runtime.spawn(async move {
+            if finish.await && was_formatted {
+                tracing::info!(
+                    set = set.0,
+                    "all nodes are upgraded; format 1 builds can no longer join"
+                );
+            }
+        });
         runtime.spawn(healing::heal_forever(store.clone(), set, seats.clone()));
         let limits = eviction::Limits::default();
         runtime.spawn(purge::purge_forever(
@@ -143,7 +156,8 @@ pub(super) fn keep_up(
     }
 }
 
-/// Has lifecycle rules applied, buckets replicated and the directory followed, if this is the core that looks after the first set.
+/// Starts lifecycle, replication, site sync and LDAP sync, if this core is responsible for the
+/// first erasure set.
 pub(super) fn follow_rules(
     server: CoreServer,
     store: &Store<CoreMailbox, GlommioRuntime>,

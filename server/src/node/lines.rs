@@ -1,4 +1,4 @@
-//! Lines: connections to servers that an operator named and that speak another protocol than HTTP.
+//! Outbound TCP and TLS connections to configured servers that use a protocol other than HTTP.
 
 use std::future::poll_fn;
 use std::io;
@@ -108,7 +108,7 @@ impl Line for Secure {
     }
 
     fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>> {
-        async { Err(io::Error::other("the connection is secure already")) }.boxed_local()
+        async { Err(io::Error::other("the connection already uses TLS")) }.boxed_local()
     }
 }
 

@@ -1,5 +1,5 @@
-//! What keeps a running node to its budget of memory ([`crate::memory`]) where clients decide how much is asked for:
-//! the buffers of a core's connections share an allowance, and the log says when the process has more than it was given.
+//! Enforces the memory budget ([`crate::memory`]) where clients control demand. A core's connection
+//! buffers share an allowance, and the node logs when the process exceeds its budget.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ const TAKEN_PER_BYTE: u64 = 3;
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
-/// What the buffers of a core's connections may still have beyond the least. A clone is the same allowance.
+/// The memory that a core's connection buffers may still use above their minimum. Clones share it.
 #[derive(Clone)]
 pub(super) struct Allowance(Rc<Cell<u64>>);
 
@@ -65,8 +65,8 @@ pub(super) async fn watch(clock: impl Clock, budget_bytes: u64) {
             tracing::warn!(
                 resident_mib = resident_bytes >> 20,
                 budget_mib = budget_bytes >> 20,
-                "the node takes more memory than it was given: raise BASALT_MEMORY, or let clients \
-                 ask for less at a time"
+                "the node exceeds its memory budget: raise BASALT_MEMORY, or reduce client \
+                 concurrency"
             );
             clock.sleep(WARNING_INTERVAL).await;
         }

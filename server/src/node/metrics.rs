@@ -1,5 +1,5 @@
-//! The metrics as Prometheus reads them, under MinIO's names where the thing is the same, so that its
-//! dashboards go on working; what MinIO has no name for is called `basalt_…`.
+//! Prometheus metrics. Those that MinIO also has use its names, so its dashboards keep working; the
+//! others are named `basalt_…`.
 
 mod background;
 mod idle;
@@ -32,7 +32,7 @@ pub(crate) use survey::Cycles;
 /// Name, help, and how it is read.
 type Figure<T, V = u64> = (&'static str, &'static str, fn(&T) -> V);
 
-/// What metrics are made of, on one core.
+/// The sources from which one core renders metrics.
 #[derive(Clone)]
 pub(super) struct Pages {
     places: Rc<Places>,
@@ -54,7 +54,7 @@ impl Pages {
         Self { places, gathering, listeners, memory_bytes: config.memory_bytes, master_key }
     }
 
-    /// `used` is what buckets have, where that is known.
+    /// Renders a metrics page. `used` is the bucket usage, if known.
     pub(super) async fn page(
         self,
         page: MetricsPage,
@@ -99,7 +99,7 @@ impl Pages {
         text.out
     }
 
-    /// Those of this node's survey, which begins a pass if one is due.
+    /// The cycles of this node's usage scanner. Starts a scan if one is due.
     pub(super) async fn cycles(self) -> Cycles {
         let surveyed = self.gathering.background(true).await.and_then(|all| all.surveyed);
         surveyed.unwrap_or_default().cycles
@@ -123,7 +123,7 @@ impl Pages {
     }
 }
 
-/// Writes what this node has to tell.
+/// Writes this node's metrics.
 struct Teller<'a> {
     places: &'a Places,
     /// This node.
@@ -145,41 +145,49 @@ impl Teller<'_> {
         let (raw_total, usable_total) = bytes(|drive| drive.capacity_bytes);
         let (raw_free, usable_free) = bytes(|drive| drive.free_bytes);
         for (name, help, value) in [
-            ("minio_cluster_capacity_raw_total_bytes", "Bytes of all drives.", raw_total),
-            ("minio_cluster_capacity_raw_free_bytes", "Free bytes of all drives.", raw_free),
-            ("minio_cluster_capacity_usable_total_bytes", "As above, for data.", usable_total),
-            ("minio_cluster_capacity_usable_free_bytes", "As above, for data.", usable_free),
-            ("minio_cluster_drive_online_total", "Drives that serve requests.", online as u64),
-            ("minio_cluster_drive_offline_total", "Drives that do not.", (total - online) as u64),
-            ("minio_cluster_write_quorum", "The greatest of all sets.", write_quorum as u64),
-            ("minio_cluster_drive_total", "Drives.", total as u64),
-            ("minio_cluster_nodes_online_total", "Nodes that are connected.", connected as u64),
             (
-                "minio_cluster_nodes_offline_total",
-                "Nodes that are not.",
-                (nodes - connected) as u64,
+                "minio_cluster_capacity_raw_total_bytes",
+                "Raw capacity of all drives in bytes.",
+                raw_total,
             ),
+            ("minio_cluster_capacity_raw_free_bytes", "Free bytes of all drives.", raw_free),
+            (
+                "minio_cluster_capacity_usable_total_bytes",
+                "Capacity after parity in bytes.",
+                usable_total,
+            ),
+            ("minio_cluster_capacity_usable_free_bytes", "Free bytes after parity.", usable_free),
+            ("minio_cluster_drive_online_total", "Online drives.", online as u64),
+            ("minio_cluster_drive_offline_total", "Offline drives.", (total - online) as u64),
+            (
+                "minio_cluster_write_quorum",
+                "Highest write quorum of any erasure set.",
+                write_quorum as u64,
+            ),
+            ("minio_cluster_drive_total", "Drives.", total as u64),
+            ("minio_cluster_nodes_online_total", "Online nodes.", connected as u64),
+            ("minio_cluster_nodes_offline_total", "Offline nodes.", (nodes - connected) as u64),
             (
                 "minio_cluster_health_status",
-                "1: every set can be read and written.",
+                "1 if every erasure set has read and write quorum.",
                 u64::from(State::of_all(sets).can_write()),
             ),
         ] {
             text.family(name, help, "gauge");
             text.sample(name, &[], value);
         }
-        text.family("minio_software_version_info", "The version that runs.", "gauge");
+        text.family("minio_software_version_info", "Server version.", "gauge");
         let version: &dyn Display = &env!("CARGO_PKG_VERSION");
         let labels: [(&str, &dyn Display); 2] = [("server", &self.server), ("version", version)];
         text.sample("minio_software_version_info", &labels, 1);
         let figures: [Figure<SetState>; 5] = [
-            ("online_drives", "Drives of the set that serve requests.", |set| set.online() as u64),
-            ("healing_drives", "Of these, drives that are being healed.", |set| {
+            ("online_drives", "Online drives in the erasure set.", |set| set.online() as u64),
+            ("healing_drives", "Online drives in the erasure set that are healing.", |set| {
                 set.healing() as u64
             }),
-            ("read_quorum", "Drives that reads need.", |set| set.read_quorum() as u64),
-            ("write_quorum", "Drives that writes need.", |set| set.write_quorum() as u64),
-            ("status", "1: the set can be read and written.", |set| {
+            ("read_quorum", "Drives required for reads.", |set| set.read_quorum() as u64),
+            ("write_quorum", "Drives required for writes.", |set| set.write_quorum() as u64),
+            ("status", "1 if the erasure set has read and write quorum.", |set| {
                 u64::from(set.state().can_write())
             }),
         ];
@@ -211,42 +219,52 @@ impl Teller<'_> {
             ("minio_node_drive_used_bytes", "Bytes in use.", |one| {
                 one.capacity_bytes.saturating_sub(one.free_bytes)
             }),
-            ("basalt_unsettled_records", "Keys that are not settled on the drive.", |one| {
-                one.unsettled
-            }),
+            (
+                "basalt_unsettled_records",
+                "Keys on the drive that are being written or pending heal.",
+                |one| one.unsettled,
+            ),
             ("basalt_drive_keys", "Keys in the drive's index.", |one| one.keys),
-            ("basalt_drive_journal_used_bytes", "Journal not yet freed.", |one| {
+            ("basalt_drive_journal_used_bytes", "Journal bytes in use.", |one| {
                 one.journal_used_bytes
             }),
-            ("basalt_drive_map_epoch", "Changes of the set's map.", |one| one.map.epoch.0),
+            ("basalt_drive_map_epoch", "Version of the erasure set's map.", |one| one.map.epoch.0),
             ("basalt_drive_payload_bytes", "Bytes of the shards on the drive.", |one| {
                 one.payload_bytes
             }),
-            ("basalt_drive_scrubbed_bytes", "Of these, verified in this pass.", |one| {
+            ("basalt_drive_scrubbed_bytes", "Shard bytes verified in this scrub pass.", |one| {
                 one.scrubbed_bytes
             }),
-            ("basalt_drive_wrong_shards", "Found since the drive was opened.", |one| one.unsound),
+            (
+                "basalt_drive_wrong_shards",
+                "Corrupt shards found since the drive was opened.",
+                |one| one.unsound,
+            ),
         ];
         for (name, help, value) in figures {
             let of_drive = |set: &SetState, position| set.status(position).map(value);
             self.by_drive(nodes, sets, (name, help), of_drive, text);
         }
         let figures: [Figure<Work, Option<u64>>; 5] = [
-            ("basalt_drive_scrub_bytes_per_second", "Rate of the scrub.", |work| {
+            ("basalt_drive_scrub_bytes_per_second", "Scrub rate in bytes per second.", |work| {
                 Some(work.scrub.bytes_per_second())
             }),
-            ("basalt_drive_scrub_left_seconds", "Until the pass is over.", |work| {
-                Some(work.scrub.left()?.as_secs())
-            }),
-            ("basalt_drive_fill_missing_bytes", "What a new drive still lacks.", |work| {
+            (
+                "basalt_drive_scrub_left_seconds",
+                "Estimated seconds left in this scrub pass.",
+                |work| Some(work.scrub.left()?.as_secs()),
+            ),
+            ("basalt_drive_fill_missing_bytes", "Bytes left to heal onto the drive.", |work| {
                 Some(work.fill?.all - work.fill?.done)
             }),
-            ("basalt_drive_fill_bytes_per_second", "Rate of its filling.", |work| {
+            ("basalt_drive_fill_bytes_per_second", "Healing rate in bytes per second.", |work| {
                 Some(work.fill?.bytes_per_second())
             }),
-            ("basalt_drive_fill_left_seconds", "Until it is full.", |work| {
-                Some(work.fill?.left()?.as_secs())
-            }),
+            (
+                "basalt_drive_fill_left_seconds",
+                "Estimated seconds until the drive is healed.",
+                |work| Some(work.fill?.left()?.as_secs()),
+            ),
         ];
         for (name, help, value) in figures {
             let of_drive = |set: &SetState, position| {
@@ -266,8 +284,8 @@ impl Teller<'_> {
         });
         let counts: Vec<(&str, [usize; 3])> = counts.collect();
         for (index, (name, help)) in [
-            ("minio_node_drive_online_total", "Drives of the node that serve requests."),
-            ("minio_node_drive_offline_total", "Drives of the node that do not."),
+            ("minio_node_drive_online_total", "Online drives of the node."),
+            ("minio_node_drive_offline_total", "Offline drives of the node."),
             ("minio_node_drive_total", "Drives of the node."),
         ]
         .into_iter()
@@ -315,10 +333,10 @@ impl Teller<'_> {
         let server: (&str, &dyn Display) = ("server", &self.server);
         apis("minio_s3_requests", server, [(None, &counts.apis)], text);
         let reasons = Rejection::ALL.map(|reason| match reason {
-            Rejection::Auth => ("auth", "Refused for who asked."),
-            Rejection::Time => ("timestamp", "Refused for the client's clock."),
-            Rejection::Header => ("header", "Refused for a header."),
-            Rejection::Invalid => ("invalid", "Refused as no request of S3."),
+            Rejection::Auth => ("auth", "Requests rejected for an auth failure."),
+            Rejection::Time => ("timestamp", "Requests rejected for an invalid timestamp."),
+            Rejection::Header => ("header", "Requests rejected for an invalid header."),
+            Rejection::Invalid => ("invalid", "Requests rejected as invalid."),
         });
         for ((reason, help), count) in reasons.into_iter().zip(counts.rejected) {
             let name = format!("minio_s3_requests_rejected_{reason}_total");
@@ -331,22 +349,22 @@ impl Teller<'_> {
             ("basalt_drive_requests_total", "Requests to drives.", counts.drive_requests),
             ("basalt_node_frames_sent_total", "Frames to other nodes.", counts.frames),
             ("basalt_core_messages_total", "Messages between cores.", counts.core_messages),
-            (
-                "basalt_read_windows_total",
-                "Windows of payload that were read.",
-                counts.windows.read,
-            ),
+            ("basalt_read_windows_total", "Windows of object data read.", counts.windows.read),
         ] {
             text.family(name, help, "counter");
             text.sample(name, &[server], count);
         }
         let name = "basalt_read_windows_rebuilt_total";
-        text.family(name, "Those of which shards were rebuilt from others.", "counter");
+        text.family(name, "Read windows that needed shard reconstruction.", "counter");
         text.sample(name, &[("cause", &"missing"), server], counts.windows.rebuilt_missing);
         text.sample(name, &[("cause", &"slow"), server], counts.windows.rebuilt_slow);
         for (name, help, bytes) in [
             ("basalt_index_memory_bytes", "Memory of the drives' indexes.", counts.index_bytes),
-            ("basalt_index_memory_limit_bytes", "What they may take.", counts.index_bytes_max),
+            (
+                "basalt_index_memory_limit_bytes",
+                "Memory limit of the drives' indexes.",
+                counts.index_bytes_max,
+            ),
         ] {
             text.family(name, help, "gauge");
             text.sample(name, &[server], bytes);
@@ -373,8 +391,10 @@ impl Teller<'_> {
         let of_buckets = counts.buckets.iter().map(|(name, bucket)| (Some(name), &bucket.apis));
         apis("minio_bucket_requests", server, of_buckets, text);
         let figures: [Figure<BucketCounts>; 2] = [
-            ("minio_bucket_traffic_received_bytes", "Bytes of bodies.", |one| one.received_bytes),
-            ("minio_bucket_traffic_sent_bytes", "Bytes of bodies.", |one| one.sent_bytes),
+            ("minio_bucket_traffic_received_bytes", "Request body bytes received.", |one| {
+                one.received_bytes
+            }),
+            ("minio_bucket_traffic_sent_bytes", "Response body bytes sent.", |one| one.sent_bytes),
         ];
         for (name, help, value) in figures {
             text.family(name, help, "counter");
@@ -401,11 +421,13 @@ fn apis<'a>(
     let counted: Vec<_> = counted.into_iter().collect();
     let figures: [Figure<ApiCounts>; 6] = [
         ("total", "Requests.", |api| api.requests),
-        ("inflight_total", "Requests under way.", |api| api.in_flight),
-        ("canceled_total", "Requests whose clients left.", |api| api.canceled),
-        ("errors_total", "Answers of 400 and above.", |api| api.errors_4xx + api.errors_5xx),
-        ("4xx_errors_total", "Answers of 400 to 499.", |api| api.errors_4xx),
-        ("5xx_errors_total", "Answers of 500 and above.", |api| api.errors_5xx),
+        ("inflight_total", "Requests in flight.", |api| api.in_flight),
+        ("canceled_total", "Requests cancelled by the client.", |api| api.canceled),
+        ("errors_total", "Responses with a 4xx or 5xx status.", |api| {
+            api.errors_4xx + api.errors_5xx
+        }),
+        ("4xx_errors_total", "Responses with a 4xx status.", |api| api.errors_4xx),
+        ("5xx_errors_total", "Responses with a 5xx status.", |api| api.errors_5xx),
     ];
     for (figure, help, value) in figures {
         let name = format!("{prefix}_{figure}");
@@ -425,7 +447,7 @@ fn apis<'a>(
         }
     }
     let name = format!("{prefix}_ttfb_seconds_distribution");
-    text.family(&name, "Requests by the time to their first byte.", "gauge");
+    text.family(&name, "Requests by time to first byte.", "gauge");
     for (bucket, apis) in &counted {
         for (api, counted) in *apis {
             let api = api.to_ascii_lowercase();

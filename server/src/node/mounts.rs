@@ -1,9 +1,10 @@
-//! Whether an empty directory is the mount point of a file system that is not mounted. Then it is no new drive,
-//! and nothing may be written into it.
+//! Detects an empty directory that is an unmounted mount point. Such a directory is not a new drive
+//! and must not be written to.
 //!
-//! Two things tell: the system's own list of what is to be mounted, and a note that the server leaves beside a
-//! mount point when it opens a drive there (`.basalt-mounted-NAME`, NAME being the name of the directory). The
-//! note needs a parent directory that the server may write to; without it the list has to do.
+//! There are two sources: the system's list of configured mounts, and a marker that the server
+//! leaves beside a mount point when it opens a drive there (`.basalt-mounted-NAME`, after the
+//! directory's name). The marker needs a writable parent directory; otherwise only the list is
+//! used.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
@@ -15,7 +16,7 @@ use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 const LIST: &str = "/etc/fstab";
 
-/// What says that a file system belongs here.
+/// The evidence that a file system should be mounted here.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Missing {
     Listed { mount_point: PathBuf },

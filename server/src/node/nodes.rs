@@ -1,5 +1,5 @@
-//! The nodes of the deployment as one core sees them: which it is connected to, and what they say of
-//! themselves when an operator asks.
+//! One core's view of the deployment's nodes: their connection state and the status that they
+//! report to admin calls.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(crate) struct Nodes {
     peers: Option<NodePeers>,
 }
 
-/// How a node is.
+/// The status of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum NodeState {
     Serving(Description),
@@ -56,7 +56,7 @@ impl Nodes {
         }
     }
 
-    /// Has another node do something; or says why it does not.
+    /// Sends a command to another node and returns its result.
     pub(super) async fn order(&self, node: NodeIndex, order: &Call) -> Result<(), String> {
         let peers = self.peers.as_ref().ok_or("there is no other node")?;
         let answer = pin!(peers.call(node, order));
@@ -68,7 +68,7 @@ impl Nodes {
         }
     }
 
-    /// What another node has seen since then; `None` where it does not answer.
+    /// Another node's entries for `topic` after `after`; `None` if the node does not respond.
     pub(super) async fn told_by(&self, node: NodeIndex, topic: Topic, after: u64) -> Option<Told> {
         let call = Call::Tell { topic, after };
         let answer = pin!(self.peers.as_ref()?.call(node, &call));
@@ -87,7 +87,7 @@ impl Nodes {
         self.runtime.now()
     }
 
-    /// How each of these nodes is.
+    /// Queries the status of each of `nodes`.
     pub(crate) async fn ask(&self, nodes: impl Iterator<Item = NodeIndex>) -> Vec<NodeState> {
         join_all(nodes.map(|node| self.ask_one(node))).await
     }

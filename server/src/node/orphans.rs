@@ -1,8 +1,9 @@
-//! Payload that operations left behind which did not come to an end: found on the drives that a set has here, and freed
-//! when it has been there for longer than any operation takes from sealing its shards to having them named. A writer
-//! that takes longer all the same is fenced ([`crate::object::Renewal`]).
+//! Frees orphaned shards that unfinished operations left on a set's local drives. An orphan is
+//! freed once it is older than any operation needs between finalising its shards and referencing
+//! them in a record. A slower writer is fenced ([`crate::object::Renewal`]).
 //!
-//! However many there are, one window of them is in memory. It moves on when what it had at first has come of age.
+//! Only one window of orphans is in memory. The window advances when its initial entries have
+//! reached that age.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,8 +48,8 @@ impl Window {
     }
 }
 
-/// Runs for as long as the core does. What a former life of a drive has left goes at once where all drives are here: on
-/// another node its writer may have outlived it.
+/// Runs while the core does. Orphans from before a drive was opened are freed at once only if all
+/// drives are local: a writer on another node may still be running.
 pub async fn sweep_forever<M: Mailbox, R: Runtime>(
     store: Store<M, R>,
     set: SetIndex,
@@ -128,7 +129,7 @@ async fn sweep<M: Mailbox, R: Runtime>(
     if !ripe.is_empty()
         && let Err(error) = store.require_current(set).await
     {
-        return tracing::debug!(set = set.0, %error, "orphans stay for now");
+        return tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
     }
     let (mut freed, mut renewal) = (0, Renewal::default());
     for ripe in ripe.chunks(IN_FLIGHT) {
@@ -140,26 +141,28 @@ async fn sweep<M: Mailbox, R: Runtime>(
             match needed {
                 Ok(true) => {}
                 Ok(false) => unneeded.push(ripe),
-                Err(error) => tracing::debug!(set = set.0, %error, "orphan not looked at yet"),
+                Err(error) => {
+                    tracing::debug!(set = set.0, %error, "orphaned shard not checked yet")
+                }
             }
         }
         if unneeded.is_empty() {
             continue;
         }
         if let Err(error) = store.fence_writers(set, &mut renewal).await {
-            tracing::debug!(set = set.0, %error, "orphans stay for now");
+            tracing::debug!(set = set.0, %error, "orphaned shard cleanup postponed");
             break;
         }
         let frees = unneeded.iter().map(|(orphan, drives)| store.free_orphan(set, drives, orphan));
         for result in join_all(frees).await {
             match result {
                 Ok(count) => freed += count,
-                Err(error) => tracing::debug!(set = set.0, %error, "orphan not freed yet"),
+                Err(error) => tracing::debug!(set = set.0, %error, "orphaned shard not freed yet"),
             }
         }
     }
     if freed > 0 {
-        tracing::info!(set = set.0, freed, "freed payload that nothing needs any more");
+        tracing::info!(set = set.0, freed, "freed orphaned shards");
     }
 }
 

@@ -1,7 +1,8 @@
-//! What a core knows of the state of all sets, refreshed every second, and the answers to health questions.
+//! Each core's snapshot of the state of all erasure sets, refreshed every second, and the health
+//! checks based on it.
 //!
-//! One core of the node asks all drives ([`probe`]) and sends the result to the others. [`state`] defines what the
-//! answers mean.
+//! One core polls all drives ([`probe`]) and sends the result to the others. [`state`] interprets
+//! the responses.
 
 mod backlog;
 mod maintenance;
@@ -37,7 +38,7 @@ const REFRESH: Duration = Duration::from_secs(1);
 /// Looks that wait for a core; it needs the last one only.
 const QUEUE_LOOKS: usize = 4;
 
-/// All sets, as they were when last asked.
+/// The state of all erasure sets at the last poll.
 pub(super) type Look = Arc<Vec<SetState>>;
 
 type Check = WeakShared<LocalBoxFuture<'static, Result<(), Obstacle>>>;

@@ -1,8 +1,8 @@
-//! Which core owns which drive, from start to stop.
+//! Assigns drives to cores for the lifetime of the process.
 //!
-//! A round of a request costs a message for each owner that it asks, and a set does no more than its busiest owner. So
-//! sets get cores of their own first, and are divided only where cores are left. Where many are left, owners are spared
-//! connections.
+//! Each round of a request costs a message per owning core, and a set's throughput is limited by
+//! its busiest owner. Sets therefore get their own cores first, and span several only if cores
+//! remain. If many remain, owners accept no connections.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ const DIVIDING_CORES_MIN: usize = 3;
 const SPARING_CORES_MIN: usize = 16;
 const CORES_OF_SPARED: usize = 4;
 
-/// The owners on the node `this`, which has so many cores. `sets` has the node of each seat.
+/// Assigns the drives of node `this` to its `cores`. `sets` has the node of each drive position.
 pub fn deal(sets: &[Vec<NodeIndex>], this: NodeIndex, cores: usize) -> Owners {
     let here = |seats: &Vec<NodeIndex>| seats.iter().filter(|node| **node == this).count();
     let all_here = sets.iter().map(here).sum::<usize>().max(1);

@@ -1,8 +1,7 @@
-//! The ends of connections between nodes, as this node has them: how it reaches the others, and what it
-//! does for them.
+//! This node's side of peer connections: dialling other nodes and serving their calls.
 //!
-//! A peer comes to the address of clients, unless there is one for peers; its first byte tells it from
-//! a client ([`Caller`]).
+//! Peers connect to the S3 address unless a peer address is configured. The first byte
+//! distinguishes a peer from a client ([`Caller`]).
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, IoSlice};
@@ -49,7 +48,7 @@ const FIRST_BYTES: usize = 4096;
 /// Bytes that a peer may have sent on one lane and not have had answered.
 const CREDIT_BYTES: (u64, u64) = (4 << 20, 32 << 20);
 
-/// What this node says of itself to others.
+/// This node's identity for the peer handshake.
 pub(super) fn identity(cluster: &Cluster, deployment: Option<DeploymentId>) -> Identity {
     Identity {
         this: cluster.this,
@@ -60,14 +59,14 @@ pub(super) fn identity(cluster: &Cluster, deployment: Option<DeploymentId>) -> I
     }
 }
 
-/// What each lane of another node is granted, of a core's memory for payload.
+/// The flow-control credit of each peer connection, taken from a core's payload memory.
 pub(super) fn credit_bytes(cluster: &Cluster, arena_bytes: u64) -> u32 {
     let lanes = 2 * cluster.nodes.len() as u64;
     let share = (arena_bytes / 4 / lanes).clamp(CREDIT_BYTES.0, CREDIT_BYTES.1);
     u32::try_from(share).expect("at most 32 MiB")
 }
 
-/// A connection without TLS, and what was taken off it before it was known whose it is.
+/// A plain TCP connection and the bytes already read to classify it.
 pub(super) struct PeerStream {
     stream: TcpStream,
     first: RefCell<Vec<u8>>,
@@ -101,7 +100,7 @@ impl Stream for PeerStream {
     }
 }
 
-/// Whose a connection is, by its first byte.
+/// The kind of a connection, by its first byte.
 pub(super) enum Caller {
     Peer(PeerStream),
     Client(HttpStream),
@@ -213,10 +212,10 @@ impl Stream for ToPeer {
     }
 }
 
-/// A seat of this node, and the drive that should stand there.
+/// This node's drive positions and their locations.
 pub(super) type OwnSeats = Vec<(SetIndex, DriveIndex, Drive)>;
 
-/// What a node that serves does for its peers.
+/// The service that a running node offers to peers.
 pub(super) struct Serving {
     pub(super) runtime: GlommioRuntime,
     pub(super) mailbox: CoreMailbox,
@@ -241,7 +240,7 @@ impl Service for Serving {
                 async move { CallAnswer::Seats(join_all(looks).await) }.boxed_local()
             }
             Call::Format { .. } | Call::Mark { .. } => {
-                let refused = CallAnswer::Refused("this node serves already".to_owned());
+                let refused = CallAnswer::Refused("this node has already started".to_owned());
                 std::future::ready(refused).boxed_local()
             }
             Call::Describe => {
@@ -249,7 +248,10 @@ impl Service for Serving {
                 std::future::ready(description).boxed_local()
             }
             Call::End { restarts } => {
-                tracing::info!(restarts, "an administrator ends this node by another one");
+                tracing::info!(
+                    restarts,
+                    "stopping: an administrator requested it through another node"
+                );
                 self.ending.end(restarts);
                 std::future::ready(CallAnswer::Done).boxed_local()
             }

@@ -1,5 +1,5 @@
-//! Where the drives of the deployment are, as operators name them. But for the parity of what is
-//! written, nothing of it changes while a node runs.
+//! The deployment's nodes, pools and drives under the names that operators use. Only the parity for
+//! new writes changes while a node runs.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -104,7 +104,7 @@ impl Places {
         (pool, set - self.pools[pool].first_set)
     }
 
-    /// All seats of a node, or of the deployment.
+    /// The number of drives of a node, or of the deployment.
     pub(crate) fn count(&self, of: Option<NodeIndex>) -> usize {
         let is_meant = |seat: &&SeatPlace| of.is_none_or(|node| seat.node == node);
         self.seats.iter().flatten().filter(is_meant).count()

@@ -1,5 +1,5 @@
-//! What the kernel says of this process and machine, for the metrics. What cannot be read is left
-//! out: a container may hide it.
+//! Process and machine metrics from the kernel. Unreadable values are omitted, because a container
+//! may hide them.
 
 use std::fs;
 
@@ -26,7 +26,11 @@ pub(super) fn process(memory_bytes: u64) -> Vec<Reading> {
     let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let (stat, page_bytes) = (text("/proc/self/stat"), rustix::param::page_size());
     let mut readings = of_stat(&stat, page_bytes, &text("/proc/uptime"), &text("/proc/stat"));
-    readings.push(gauge("basalt_memory_limit_bytes", "Budget of the node.", memory_bytes as f64));
+    readings.push(gauge(
+        "basalt_memory_limit_bytes",
+        "Memory budget of the node in bytes.",
+        memory_bytes as f64,
+    ));
     readings.extend(of_io(&text("/proc/self/io")));
     readings.extend(of_limits(&text("/proc/self/limits")));
     let open = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
@@ -95,8 +99,8 @@ fn of_stat(stat: &str, page_bytes: usize, uptime: &str, machine: &str) -> Vec<Re
 
 fn of_io(io: &str) -> Vec<Reading> {
     let names = [
-        ("rchar", "minio_node_io_rchar_bytes", "Bytes read, from caches too."),
-        ("wchar", "minio_node_io_wchar_bytes", "Bytes written, to caches too."),
+        ("rchar", "minio_node_io_rchar_bytes", "Bytes read, including cached reads."),
+        ("wchar", "minio_node_io_wchar_bytes", "Bytes written, including cached writes."),
         ("syscr", "minio_node_syscall_read_total", "System calls that read."),
         ("syscw", "minio_node_syscall_write_total", "System calls that write."),
         ("read_bytes", "minio_node_io_read_bytes", "Bytes read from storage."),
@@ -109,7 +113,7 @@ fn of_io(io: &str) -> Vec<Reading> {
 fn of_limits(limits: &str) -> Option<Reading> {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     let soft = line.split_whitespace().next()?.parse::<f64>().ok()?;
-    Some(gauge("minio_node_file_descriptor_limit_total", "Most file descriptors.", soft))
+    Some(gauge("minio_node_file_descriptor_limit_total", "Limit on open file descriptors.", soft))
 }
 
 fn of_memory(memory: &str) -> Vec<Reading> {
@@ -125,8 +129,8 @@ fn of_memory(memory: &str) -> Vec<Reading> {
         gauge("minio_node_mem_total", "Memory of the machine in bytes.", total),
         gauge("minio_node_mem_used", "Memory in use.", used),
         gauge("minio_node_mem_used_perc", "Memory in use in percent.", used / total * 100.0),
-        gauge("minio_node_mem_free", "Memory that nobody uses.", free),
-        gauge("minio_node_mem_available", "Memory that processes can have.", available),
+        gauge("minio_node_mem_free", "Unused memory.", free),
+        gauge("minio_node_mem_available", "Memory available to processes.", available),
         gauge("minio_node_mem_buffers", "Memory of buffers.", buffers),
         gauge("minio_node_mem_cache", "Memory of the page cache.", cache),
     ]
@@ -136,7 +140,7 @@ fn of_load(load: &str) -> Vec<Reading> {
     let names =
         ["minio_node_cpu_avg_load1", "minio_node_cpu_avg_load5", "minio_node_cpu_avg_load15"];
     let values = load.split_whitespace().filter_map(|value| value.parse::<f64>().ok());
-    let help = "Tasks that run or wait, on average.";
+    let help = "System load average.";
     names.iter().zip(values).map(|(name, value)| gauge(name, help, value)).collect()
 }
 

@@ -1,8 +1,8 @@
-//! How far drives are with what takes hours, how fast they are, and when they will be done: the scrub, and
-//! the filling of a drive that was blank. Log, metrics and `mc admin info` tell the same of it.
+//! Tracks progress, rate and remaining time of drive scrubbing and healing, for the log, metrics
+//! and `mc admin info`.
 //!
-//! Drives only say how many bytes are done. The rate is the mean since this node first saw the work: what a
-//! drive did in one second says nothing of a week.
+//! Drives report only completed bytes. The rate is the mean since this node first saw the work,
+//! because one second does not predict a week.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) struct Progress {
     pub(crate) since: WallMs,
 }
 
-/// What one drive is at.
+/// The scrub and healing progress of one drive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Work {
     drive: DriveId,
@@ -59,7 +59,7 @@ impl Progress {
         if seconds == 0.0 { 0 } else { ((self.done - self.done_before) as f64 / seconds) as u64 }
     }
 
-    /// Until it is over; `None` while it does not get on.
+    /// The estimated time left; `None` while there is no progress.
     pub(crate) fn left(&self) -> Option<Duration> {
         let left = self.all.saturating_sub(self.done);
         left.checked_div(self.bytes_per_second()).map(Duration::from_secs)
@@ -81,7 +81,7 @@ impl Progress {
     }
 }
 
-/// What the drives of a set are at, by a look at them that came `elapsed` after the one before.
+/// Updates a set's progress from a poll taken `elapsed` after the previous one.
 pub(super) fn look(mut works: Works, set: &SetState, elapsed: Duration, now: WallMs) -> Works {
     let whole = full_bytes(set);
     for (position, status) in &set.drives {
@@ -108,7 +108,7 @@ fn full_bytes(set: &SetState) -> u64 {
     sum.checked_div(voting.len() as u64).unwrap_or_default()
 }
 
-/// Writes to the log, from time to time, what the drives of this node are at.
+/// Periodically logs the progress of this node's drives.
 pub(super) fn tell(set: &SetState, places: &Places, elapsed: Duration) {
     for (position, work) in &set.works {
         let seat = places.seat(set.set, *position);

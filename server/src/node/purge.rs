@@ -1,7 +1,8 @@
-//! When a set is purged of what was deleted, and by whom: the node that has the first drive that answers.
+//! Schedules the purge of an erasure set's deleted keys, on the node with the first responding
+//! drive.
 //!
-//! Nothing that is safe depends on the pauses. They keep new maps rare, and a write whose record is on its way has one
-//! of them to learn its outcome.
+//! Safety does not depend on the pauses. They keep map changes rare, and give a write in flight one
+//! pause to learn its outcome.
 
 use std::time::Duration;
 
@@ -51,13 +52,13 @@ pub async fn purge_forever<M: Mailbox, R: Runtime>(
         match purge.round().await {
             Ok(purged) => {
                 if purged.keys > 0 {
-                    tracing::info!(set = set.0, keys = purged.keys, "purged what was deleted");
+                    tracing::info!(set = set.0, keys = purged.keys, "purged deleted keys");
                 }
                 if purged.has_more {
                     looks_left = 1;
                 }
             }
-            Err(error) => tracing::info!(set = set.0, %error, "deleted keys are purged later"),
+            Err(error) => tracing::info!(set = set.0, %error, "purge of deleted keys postponed"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Logs the state of each erasure set: one line for each change that has lasted for two looks.
+//! Logs the state of each erasure set: one line for each change that has lasted for two polls.
 
 use std::rc::Rc;
 

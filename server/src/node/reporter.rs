@@ -1,4 +1,4 @@
-//! Sends warnings and errors of this node's log to where operators want them (`logger_webhook`).
+//! Sends this node's logged warnings and errors to the `logger_webhook` targets.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use crate::webhook::{Target, Webhooks};
 /// Between two looks at the log.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// On the one core that does it for the node.
+/// The log forwarder, which runs on one core of the node.
 #[derive(Clone)]
 pub(super) struct Reporter(Rc<Webhooks<GlommioRuntime>>);
 
 impl Reporter {
-    /// Those of the start are sent too.
+    /// Creates the forwarder. Lines logged during start-up are sent too.
     pub(super) fn new(
         runtime: &GlommioRuntime,
         webhooks: Rc<Webhooks<GlommioRuntime>>,

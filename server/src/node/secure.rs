@@ -1,7 +1,7 @@
-//! TLS on the engine's TCP stream, as hyper wants it: rustls decides, this file moves the bytes.
+//! Adapts rustls to the engine's TCP stream and hyper's I/O traits.
 //!
-//! [`Acceptor`] holds what new connections are served with, and takes changed certificates over. A
-//! client that speaks plain HTTP is told so, in HTTP.
+//! [`Acceptor`] holds the TLS configuration for new connections and reloads changed certificates. A
+//! plain HTTP client gets an HTTP error response.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -43,7 +43,7 @@ const NOT_SECURE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain
     Connection: close\r\nContent-Length: 71\r\n\r\n\
     This server speaks HTTPS: write https:// in the address instead of http";
 
-/// What new connections of one core are served with.
+/// The TLS configuration for one core's new connections.
 #[derive(Clone)]
 pub(super) struct Acceptor {
     config: Rc<RefCell<Arc<ServerConfig>>>,
@@ -74,8 +74,7 @@ impl Acceptor {
                         tracing::info!("certificates changed: new connections get the new ones");
                     }
                     Err(error) => {
-                        tracing::error!(%error, "changed certificates cannot be used; the former \
-                                                 ones stay");
+                        tracing::error!(%error, "changed certificates cannot be used; keeping the previous ones");
                     }
                 }
             }
@@ -83,8 +82,7 @@ impl Acceptor {
         Ok(Self { config, clock: runtime.clone() })
     }
 
-    /// The stream once it is secure; `None` where that failed, and the client was told why if it
-    /// could be.
+    /// Performs the TLS handshake. On failure, notifies the client if possible and returns `None`.
     pub(super) async fn accept(&self, stream: TcpStream) -> Option<SecureStream> {
         let config = self.config.borrow().clone();
         let mut stream = SecureStream::accepting(stream, config)?;
@@ -99,7 +97,7 @@ impl Acceptor {
         match outcome {
             Ok(()) => Some(stream),
             Err(error) => {
-                tracing::debug!(%error, "a connection did not become secure");
+                tracing::debug!(%error, "TLS handshake failed");
                 None
             }
         }
@@ -126,7 +124,7 @@ impl SecureStream {
         match ServerConnection::new(config) {
             Ok(tls) => Some(Self::new(stream, tls.into())),
             Err(error) => {
-                tracing::error!(%error, "no TLS connection can be made");
+                tracing::error!(%error, "cannot create a TLS connection");
                 None
             }
         }

@@ -1,4 +1,4 @@
-//! Puts together what one core offers to clients and to other nodes, and its own way to these.
+//! Assembles one core's S3 server, peer service and connections to peers.
 
 use std::rc::Rc;
 
@@ -24,7 +24,7 @@ use crate::webhook::Part;
 
 pub(super) type NodePeers = Peers<GlommioRuntime, NodeDial>;
 
-/// This core's way to the other nodes.
+/// Creates this core's connections to other nodes.
 pub(super) fn peers(runtime: &GlommioRuntime, shared: &Shared, cluster: &Cluster) -> NodePeers {
     let dial = NodeDial::new(Rc::new(cluster.clone()), shared.config.certificates.clone());
     let identity = peering::identity(cluster, Some(shared.plan.deployment));
@@ -41,7 +41,7 @@ pub(super) fn forward(peers: Option<NodePeers>) -> Forward {
     }
 }
 
-/// What this core does for the other nodes.
+/// Creates this core's peer service.
 pub(super) fn for_peers(
     runtime: &GlommioRuntime,
     shared: &Shared,

@@ -1,13 +1,12 @@
-//! Whether a drive that does not answer is dead, or only waits as everything else does.
+//! Decides whether an unresponsive drive has failed or is delayed by a shared cause.
 //!
-//! Whoever looks at a drive waits for its answer in naps of [`NAP`]. Of a nap that ends late no more counts
-//! than what it was to take: the core stood still, and an answer that had come could not be taken. So a
-//! drive is silent for as long only as somebody listened.
+//! The supervisor waits for a response in steps of [`NAP`]. A step that ends late counts only its
+//! nominal length, because a stalled core could not have received a response.
 //!
-//! Silence is compared with what the other drives of the set needed on this node, or all others where it has none. Where
-//! most of them are as silent, they share something that is busy, or gone: a volume, a controller, the machine. To fence
-//! all of them would help nobody, and to open them anew would cost more than the wait; so they are given
-//! [`PATIENCE_MAX`]. So is the only drive of a node.
+//! The delay is compared with that of the set's other local drives, or of all local drives if the
+//! set has no others here. If most are equally slow, a shared volume, controller or machine is busy
+//! or has failed. Taking them all offline would not help, and reopening them would cost more than
+//! waiting, so they get [`PATIENCE_MAX`]. So does a node's only drive.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,9 +15,9 @@ use std::time::Duration;
 use basalt_engine::seam::{Clock, Moment};
 use basalt_engine::units::{DriveIndex, SetIndex};
 
-/// Between two looks at a drive's place.
+/// The interval between checks of a drive location.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two looks whether an answer has come.
+/// The interval between checks for a response.
 pub const NAP: Duration = Duration::from_millis(250);
 /// A drive is dead after so long a silence, if it is `FACTOR` times as long as half of the others needed.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -26,8 +25,7 @@ const FACTOR: u32 = 4;
 /// After this it is dead, however the others do.
 const PATIENCE_MAX: Duration = Duration::from_secs(30);
 
-/// Sleeps for as long as `naps` naps take, and longer where the core stands still: what comes in the meantime is
-/// taken between two of them.
+/// Sleeps in `naps` steps, so that a stalled core can process responses between steps.
 pub async fn listen(clock: &impl Clock, naps: u32) {
     for _ in 0..naps {
         clock.sleep(NAP).await;
@@ -60,7 +58,8 @@ impl Silence {
 }
 
 impl Silences {
-    /// The drive has not answered within another nap, from `slept` on. Says whether it is dead.
+    /// Records another step without a response, begun at `slept`. Returns whether the drive has
+    /// timed out.
     pub fn goes_on(&self, seat: Seat, slept: Moment, now: Moment) -> bool {
         let mut drives = self.drives();
         let silence = drives.entry(seat).or_default();
@@ -69,8 +68,8 @@ impl Silences {
         present >= patience(&drives, seat, now)
     }
 
-    /// The drive has answered. Says for how long it was silent, if that was so long that it might have been
-    /// taken for dead.
+    /// Records a response. Returns the delay if it was long enough that the drive could have timed
+    /// out.
     pub fn ended(&self, seat: Seat, now: Moment) -> Option<Duration> {
         let mut drives = self.drives();
         let silence = drives.entry(seat).or_default();

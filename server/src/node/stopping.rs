@@ -1,6 +1,7 @@
-//! How the cores of a node stop together.
+//! Coordinates shutdown between the cores of a node.
 //!
-//! Invariant: no core closes its drives before every core has finished its requests, which may need them.
+//! Invariant: no core closes its drives before every core has finished its requests, which may need
+//! them.
 
 use std::cell::{Cell, RefCell};
 
@@ -9,7 +10,7 @@ use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use futures_channel::oneshot::{self, Receiver};
 use futures_util::future::{FutureExt, Shared};
 
-/// What every core is told.
+/// A shutdown message to every core.
 #[derive(Clone, Copy)]
 pub(super) enum Stop {
     Begun,
@@ -17,12 +18,12 @@ pub(super) enum Stop {
     Finished,
 }
 
-/// With room for all that is ever told.
+/// Creates queues with capacity for all shutdown messages.
 pub(super) fn queues(cores: u16) -> (Outbox<Stop>, Vec<Inlet<Stop>>) {
     outbox(cores, 1 + usize::from(cores))
 }
 
-/// One core's part in it. Its receivers end when their senders are dropped.
+/// One core's shutdown state. Its receivers complete when their senders are dropped.
 pub(super) struct Stopping {
     outbox: Outbox<Stop>,
     cores: u16,

@@ -1,5 +1,5 @@
-//! The engine's TCP stream as hyper wants it. One of the few homes of `unsafe`: hyper hands out
-//! memory that is not initialised yet, and reading into it directly saves a copy of every body.
+//! Adapts the engine's TCP stream to hyper's I/O traits. It uses `unsafe` because hyper provides
+//! uninitialised memory, and reading directly into it saves a copy of every body.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,10 +1,10 @@
-//! What systemd is told, by the datagrams of sd_notify(3). Without `NOTIFY_SOCKET` nothing is done.
+//! Sends sd_notify(3) datagrams to systemd, if `NOTIFY_SOCKET` is set.
 //!
-//! A core sends them, so sending never waits. The watchdog is fed only when every core has answered, and whatever the
-//! drives do: a restart mends a core that hangs, and no drive.
+//! A core sends them, so sending never blocks. The watchdog is reset only when every core has
+//! responded, regardless of drive state: a restart fixes a hung core but not a drive.
 //!
-//! The `sd-notify` crate formats the messages. Its own sending is not used: it opens a blocking socket for each message, and
-//! does not support abstract addresses.
+//! The `sd-notify` crate only formats the messages. Its sender opens a blocking socket per message
+//! and does not support abstract addresses.
 
 use std::env;
 use std::io;
@@ -27,7 +27,7 @@ const FIRST_LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Made at the start and kept: later, clients may have taken all descriptors.
 static SOCKET: LazyLock<Option<(UnixDatagram, SocketAddr)>> = LazyLock::new(|| {
     open().unwrap_or_else(|error| {
-        tracing::warn!(%error, "NOTIFY_SOCKET cannot be used: systemd is told nothing");
+        tracing::warn!(%error, "NOTIFY_SOCKET cannot be used: systemd notifications are disabled");
         None
     })
 });
@@ -48,7 +48,7 @@ fn send(states: &[NotifyState<'_>]) -> bool {
     let Some((socket, address)) = &*SOCKET else { return false };
     let message: String = states.iter().map(|state| format!("{state}\n")).collect();
     let sent = socket.send_to_addr(message.as_bytes(), address);
-    sent.inspect_err(|error| tracing::debug!(%error, "systemd was not told")).is_ok()
+    sent.inspect_err(|error| tracing::debug!(%error, "cannot notify systemd")).is_ok()
 }
 
 /// The line that `systemctl status` shows.
@@ -58,13 +58,14 @@ pub fn tell_status(status: &str) {
 
 pub(super) fn tell_end(ended: Ended) {
     match ended {
-        Ended::ForGood => send(&[Stopping, Status("stopping: requests under way are finished")]),
+        Ended::ForGood => send(&[Stopping, Status("stopping: waiting for requests in flight")]),
         // The next start may wait for peers for any time; it sets the watchdog again.
         Ended::ToStart => send(&[Reloading, WatchdogUsec(0), Status("restarting")]),
     };
 }
 
-/// Says that the node is ready once it knows its drives and all cores serve, and from then on how it is.
+/// Reports readiness once the drives' state is known and all cores serve, then keeps the status
+/// current.
 pub(super) async fn tell_forever(gathering: Gathering, overview: Overview) {
     if SOCKET.is_none() {
         return std::future::pending().await;

@@ -1,4 +1,4 @@
-//! A server of a test's own that speaks TLS, by a certificate that signed itself.
+//! A TLS test server with a self-signed certificate.
 
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;

@@ -1,7 +1,9 @@
-//! The end of an upgrade from releases that know no generations: each set gets its first one.
+//! Gives each erasure set its first generation, on a new deployment and at the end of an upgrade
+//! from format 1 builds.
 //!
-//! Invariant: no map has a generation before some node was connected to all others at once, in a version of the
-//! messages that knows generations. A node that knows such a map makes no connection in an earlier version.
+//! Invariant: no map has a generation until some node has been connected to all others at once with
+//! a protocol version that supports generations. A node that knows such a map accepts no earlier
+//! version.
 
 use std::time::Duration;
 
@@ -17,16 +19,18 @@ use crate::object::Store;
 /// Between two looks at what the other nodes speak.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until the set has a generation. `all_speak` says whether every node speaks a version now.
+/// Runs until the set has a generation, and returns whether it lacked one at the call. `all_speak`
+/// says whether every node currently supports a protocol version.
 pub async fn finish<M: Mailbox, R: Runtime>(
     store: Store<M, R>,
     set: SetIndex,
     seats: Seats,
     reach: Reach,
     all_speak: impl Fn(u8) -> bool,
-) {
+) -> bool {
     if store.generation(set) > 0 {
-        return refuse_earlier_releases(&store, &reach);
+        refuse_earlier_releases(&store, &reach);
+        return false;
     }
     while store.generation(set) == 0 {
         let is_due = is_upgraded(&store) || all_speak(VERSION_OF_GENERATIONS);
@@ -41,7 +45,7 @@ pub async fn finish<M: Mailbox, R: Runtime>(
         store.muster(set).await;
     }
     refuse_earlier_releases(&store, &reach);
-    tracing::info!(set = set.0, "all nodes are upgraded; earlier releases are refused");
+    true
 }
 
 /// Has this node refuse nodes that know no generations, if a set has one.

@@ -27,7 +27,7 @@ const FIRST_UPLOAD_SWEEP: Duration = Duration::from_secs(300);
 /// An odd multiplier that spreads the bits of a hash: 2^64 divided by the golden ratio.
 const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The seats of one set: the node of each position, and which of them are on this one.
+/// The node of each drive position of one erasure set, and which positions are local.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Seats {
     nodes: Vec<NodeIndex>,
@@ -73,8 +73,9 @@ impl Seats {
     }
 }
 
-/// For each owner of a set that has several here, for as long as its core runs. Its hosts go by the map that the core
-/// knows, which may serve no request: it asks the drives in turn. And what its compares find to be lost is known to it alone.
+/// Keeps the set's map current on each core of a set that spans several. Supervisors use their
+/// core's map, and the core may serve no request that would refresh it, so this task polls the
+/// drives in turn. Losses found by the core's comparisons are also known only to that core.
 pub async fn follow_map_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex) {
     // A renewal may wait for a drive that hangs.
     store.runtime().spawn(fence_forever(store.clone(), set));
@@ -88,14 +89,13 @@ async fn fence_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex
     loop {
         store.runtime().sleep(LOOK_INTERVAL).await;
         if let Err(error) = store.fence_writers_of_the_lost(set).await {
-            tracing::debug!(set = set.0, %error, "map not renewed yet");
+            tracing::debug!(set = set.0, %error, "erasure set map not refreshed yet");
         }
     }
 }
 
-/// Frees the parts of objects that are gone from the drives that a set has here, a page of parts at a
-/// time, for as long as the core runs. Where something was freed there is more, and the next page comes soon;
-/// where nothing was, it has time.
+/// Frees the parts of deleted objects on the set's local drives, page by page, while the core runs.
+/// The next page follows sooner if the last one freed anything.
 pub async fn release_relocated_forever<M: Mailbox, R: Runtime>(
     store: Store<M, R>,
     set: SetIndex,
@@ -115,19 +115,17 @@ pub async fn release_relocated_forever<M: Mailbox, R: Runtime>(
                 }
                 if released.shards > 0 {
                     let freed = released.shards;
-                    tracing::info!(
-                        set = set.0,
-                        freed,
-                        "freed shards of parts whose objects are gone"
-                    );
+                    tracing::info!(set = set.0, freed, "freed shards of parts of deleted objects");
                 }
             }
-            Err(error) => tracing::warn!(set = set.0, %error, "parts were not looked through"),
+            Err(error) => {
+                tracing::warn!(set = set.0, %error, "scan for parts of deleted objects failed; will retry")
+            }
         }
     }
 }
 
-/// How long uploads may rest, and how often it is looked.
+/// The idle timeout of multipart uploads and the interval between scans.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UploadRest {
     pub age: Duration,
@@ -140,8 +138,8 @@ impl Default for UploadRest {
     }
 }
 
-/// Ends the uploads of a set that have rested for too long, for as long as the core runs. Of several
-/// nodes, the one does it that has the first drive that answers.
+/// Aborts a set's idle multipart uploads while the core runs, on the node with the first responding
+/// drive.
 pub async fn sweep_uploads_forever<M: Mailbox, R: Runtime>(
     store: Store<M, R>,
     set: SetIndex,
@@ -166,7 +164,9 @@ pub async fn sweep_uploads_forever<M: Mailbox, R: Runtime>(
                 orphaned = swept.orphaned,
                 "swept multipart uploads"
             ),
-            Err(error) => tracing::warn!(set = set.0, %error, "uploads were not swept"),
+            Err(error) => {
+                tracing::warn!(set = set.0, %error, "scan for idle multipart uploads failed; will retry")
+            }
         }
         rest_for(store.runtime(), rest.interval, || setting() != rest).await;
     }

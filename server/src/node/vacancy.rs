@@ -1,17 +1,18 @@
-//! Whether an empty place is given to a new drive. Plain decisions: [`super::host`] asks the set, and acts.
+//! Decides whether an empty location is formatted as a replacement drive. [`super::host`] gathers
+//! the facts and acts.
 //!
-//! An empty directory may be a new drive. It may as well be the mount point of one that is late, and then
-//! filling it costs work and room, and what is written to it meanwhile has to be written again when the other
-//! one is back. So the store takes it for a new drive by itself only where it was emptied before its eyes, as
-//! long as the other drives hold everything; or, some time after a start, where it is the only one of its set
-//! that is missing. Anything else takes the operator's word.
+//! An empty directory may be a new drive or a mount point that is mounted late. Healing onto the
+//! latter wastes work and space, and its writes must be repeated when the real drive returns.
+//! Replacement is therefore automatic in only two cases: the location was emptied while the server
+//! ran and the other drives hold all data; or, some time after start-up, it is the set's only
+//! missing drive. Other cases require `basalt replace`.
 
 use std::time::Duration;
 
 /// How long after a start file systems may still be mounted.
 pub const MOUNTS_COME_LATE: Duration = Duration::from_secs(600);
 
-/// An empty place, and what is known of its set.
+/// An empty drive location and the state of its erasure set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vacancy {
     /// The operator has said that the drive that stood here is gone for good.
@@ -32,46 +33,46 @@ pub struct Vacancy {
     pub majority_without: usize,
 }
 
-/// Why an empty place stays empty.
+/// Why an empty location is not formatted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Hesitation {
     #[error(
-        "it is empty, and {missing} drives of its set are not there or hold nothing yet: the \
-         others cannot fill it. Mount them, or put them back"
+        "it is empty, and {missing} drives of its set are offline or empty: too few remain to \
+         heal it. Mount them, or put them back"
     )]
     NothingToFillFrom { missing: usize },
     #[error(
-        "it is empty, and {missing} drives of its set are not there or not full yet, while its \
-         objects can do without {spare}. Mount them, or put them back"
+        "it is empty, and {missing} drives of its set are offline or healing, while objects \
+         tolerate the loss of {spare}. Mount them, or put them back"
     )]
     TooManyMissing { missing: usize, spare: usize },
     #[error(
-        "it has been empty since the node started, and {missing} drives of its set are not there \
-         or not full yet. Mount them, or put them back"
+        "it has been empty since the node started, and {missing} drives of its set are offline \
+         or healing. Mount them, or put them back"
     )]
     OneOfSeveral { missing: usize },
     #[error(
-        "it has been empty since the node started, and too few drives of its set are there to be sure \
-         that none of these was replaced itself. Mount it, or put it back"
+        "it has been empty since the node started, and too few drives of its set are online to \
+         confirm that they are still members. Mount it, or put it back"
     )]
     NoMajority,
     #[error(
-        "it has been empty since the node started. If nothing is mounted there within {} minutes, \
-         it is filled from the other drives",
+        "it has been empty since the node started. If nothing is mounted there within {} \
+         minutes, it is healed from the other drives",
         .patience.as_secs().div_ceil(60)
     )]
     MayBeMounted { patience: Duration },
 }
 
 impl Hesitation {
-    /// Whether the operator's word changes anything.
+    /// Whether `basalt replace` overrides this reason.
     pub fn may_be_overruled(self) -> bool {
         !matches!(self, Self::NothingToFillFrom { .. })
     }
 }
 
 impl Vacancy {
-    /// Whether the place is given to a new drive now.
+    /// Checks whether the location may be formatted now.
     pub fn is_free(&self) -> Result<(), Hesitation> {
         let Self { missing, spare, patience, .. } = *self;
         if missing > self.deciding_without {

@@ -1,4 +1,4 @@
-//! What this node has seen lately, and what all of them have, for administrators who look on and clients who listen.
+//! Collects recent traces, log lines and events from this node and its peers for subscribers.
 
 use std::rc::Rc;
 
@@ -27,7 +27,7 @@ impl Witness {
         Self { gathering, deployment, places }
     }
 
-    /// What this node has seen since then.
+    /// This node's entries for `topic` after `after`.
     pub(super) async fn tell(self, topic: Topic, after: u64) -> Told {
         let until = self.gathering.runtime().now();
         let of_cores = async |question| match self.gathering.lines(question).await {
@@ -53,7 +53,8 @@ impl Witness {
         told
     }
 
-    /// What every node has seen since it told last. One that does not answer tells it the next time.
+    /// Every node's entries after its position in `seen`. A node that does not respond delivers
+    /// them in the next call.
     pub(super) async fn ask_all(self, nodes: Nodes, topic: Topic, seen: Vec<u64>) -> Vec<Told> {
         let asked = self.places.all_nodes().enumerate().map(|(index, node)| {
             let (witness, nodes) = (self.clone(), nodes.clone());

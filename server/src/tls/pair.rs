@@ -1,5 +1,5 @@
-//! A certificate with its chain and its key, as two files of a directory hold them. What cannot be used is
-//! told with its file, the cause and a remedy; a chain in another order than TLS wants is put right.
+//! Loads a certificate chain and its private key. Errors name the file, the cause and a remedy. A
+//! chain in the wrong order is reordered.
 
 use std::fmt;
 use std::path::Path;
@@ -58,8 +58,8 @@ fn read_key(file: &Path, provider: &CryptoProvider) -> Result<Arc<dyn SigningKey
         .any(|line| encrypted.iter().any(|one| line.starts_with(one)))
     {
         return Err(unusable(&"the key is encrypted").with_remedy(
-            "write it in the open with 'openssl pkey -in private.key -out open.key', and put that in its \
-             place, readable by the server's user alone",
+            "decrypt it with 'openssl pkey -in private.key -out open.key', and replace \
+             private.key with the result, readable only by the server's user",
         ));
     }
     let key = PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| unusable(&error))?;
@@ -98,17 +98,16 @@ fn voucher(certificate: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> O
 fn without_own(chain: &[CertificateDer<'_>]) -> (String, &'static str) {
     match chain.iter().find_map(|one| EndEntityCert::try_from(one).err()) {
         Some(webpki::Error::UnsupportedCertVersion) => (
-            "a certificate is of X.509 version 1, which cannot say for which hosts it is"
-                .to_owned(),
-            "make one of version 3 that names them: 'openssl req -x509' with '-addext \
-             subjectAltName=DNS:HOST' makes such a one, 'openssl x509 -req' with '-extfile'",
+            "a certificate is X.509 version 1, which cannot list host names".to_owned(),
+            "create a version 3 certificate: use 'openssl req -x509' with '-addext \
+             subjectAltName=DNS:HOST', or 'openssl x509 -req' with '-extfile'",
         ),
         Some(error) => (
-            format!("a certificate cannot be understood: {error}"),
-            "put a certificate of X.509 version 3 in its place",
+            format!("a certificate cannot be parsed: {error}"),
+            "replace it with an X.509 version 3 certificate",
         ),
         None => (
-            "none of its certificates is of the key in private.key".to_owned(),
+            "none of its certificates matches the key in private.key".to_owned(),
             "put the certificate that was made for this key into public.crt, or its key into private.key",
         ),
     }

@@ -1,4 +1,4 @@
-//! What drives hold before and after parity.
+//! Computes raw and usable capacity.
 
 use std::iter::Sum;
 

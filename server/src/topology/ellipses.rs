@@ -26,7 +26,7 @@ pub enum Malformed {
     Range(String),
     #[error("the range {{{first}...{last}}} runs backwards")]
     Backwards { first: String, last: String },
-    #[error("a brace or three dots stand outside a range of the form {{N...M}}")]
+    #[error("a brace or three dots appear outside a range of the form {{N...M}}")]
     Stray,
     #[error("it expands to more than {DRIVES_MAX} drives")]
     TooMany,

@@ -1,5 +1,4 @@
-//! What one argument names, after expansion: a directory of this node, or a drive of some node as
-//! a URL.
+//! Parses one expanded drive argument: a local path or a drive URL.
 
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
@@ -24,8 +23,8 @@ impl Endpoint {
                 format!("`{text}` is not a drive"),
                 "it looks like a URL without its scheme, http or https",
                 format!(
-                    "name a drive of a node as http://HOST:PORT/DIRECTORY, or a directory of this \
-                     node; one that is really called so is `./{text}`"
+                    "write http://HOST:PORT/DIRECTORY or a local path; for a directory that \
+                     really has this name, write `./{text}`"
                 ),
             )),
             None => directory(text, working_directory),
@@ -46,8 +45,8 @@ fn directory(text: &str, working_directory: &Path) -> Result<Endpoint, Refusal> 
     if text.is_empty() || !names_something {
         return Err(Refusal::usage(
             format!("`{text}` cannot be a drive"),
-            "a drive is a directory of its own, neither empty text nor the root directory",
-            "name a directory, best the mount point of a file system of its own: /mnt/drive1",
+            "a drive path must not be empty or the root directory",
+            "name a directory, preferably the mount point of a dedicated file system: /mnt/drive1",
         ));
     }
     Ok(Endpoint::Directory(path))
@@ -70,7 +69,7 @@ fn url(text: &str, scheme: &str, rest: &str, default_port: u16) -> Result<Endpoi
     let node = NodeAddress::parse(scheme, authority, default_port).map_err(refused)?;
     let path: PathBuf = Path::new(path).components().collect();
     if path.components().any(|part| matches!(part, Component::ParentDir)) {
-        return Err(refused("its path has `..`, and where that leads only its own node knows"));
+        return Err(refused("its path has `..`, which other nodes cannot resolve"));
     }
     if path.file_name().is_none() {
         return Err(refused("its path is empty or the root directory"));

@@ -73,7 +73,7 @@ fn split(authority: &str) -> Result<(String, Option<&str>), &'static str> {
     if let Some(rest) = authority.strip_prefix('[') {
         let (inside, after) = rest.split_once(']').ok_or("its bracket is not closed")?;
         let address: Ipv6Addr =
-            inside.parse().map_err(|_| "what stands in brackets is not an IPv6 address")?;
+            inside.parse().map_err(|_| "the text in brackets is not an IPv6 address")?;
         return match after.strip_prefix(':') {
             None if !after.is_empty() => Err("something other than a port follows its bracket"),
             port => Ok((address.to_string(), port)),
@@ -82,13 +82,13 @@ fn split(authority: &str) -> Result<(String, Option<&str>), &'static str> {
     let (host, port) = match authority.split_once(':') {
         None => (authority, None),
         Some((_, port)) if port.contains(':') => {
-            return Err("an IPv6 address stands in brackets: http://[fd00::1]:9000/DIRECTORY");
+            return Err("an IPv6 address must be in brackets: http://[fd00::1]:9000/DIRECTORY");
         }
         Some((host, port)) => (host, Some(port)),
     };
     let named = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     if !host.bytes().all(named) {
-        return Err("its host holds something that is in no name of a host");
+        return Err("its host name contains an invalid character");
     }
     Ok((host.to_ascii_lowercase(), port))
 }
@@ -140,8 +140,8 @@ mod tests {
             ("[n1]", "not an IPv6 address"),
             ("[fe80::1%eth0]", "not an IPv6 address"),
             ("[fd00::1]9000", "other than a port"),
-            ("u@n", "in no name"),
-            ("n 1", "in no name"),
+            ("u@n", "invalid character"),
+            ("n 1", "invalid character"),
         ] {
             let refused = parse(authority).unwrap_err();
             assert!(refused.contains(cause), "{authority}: {refused}");

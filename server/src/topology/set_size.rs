@@ -1,5 +1,5 @@
-//! How many drives a set of a pool has. Decided when a pool is formatted, then read from its
-//! drives and never derived again.
+//! Chooses the erasure set size of a pool. The size is fixed when the pool is formatted and is read
+//! from its drives afterwards.
 
 use basalt_engine::units::SET_DRIVES_MAX;
 
@@ -20,9 +20,9 @@ pub struct Shape {
 pub enum Unsizable {
     #[error("{drives} drives cannot be divided into sets of equal size, from 2 to 16 drives each")]
     Indivisible { drives: usize },
-    #[error("no set size divides {drives} drives and lies evenly over a range of {leftmost}")]
+    #[error("no set size divides {drives} drives and spreads evenly over a range of {leftmost}")]
     Asymmetric { drives: usize, leftmost: usize },
-    #[error("sets of {wanted} drives are not possible with {drives} drives; {} would be", join(.possible))]
+    #[error("sets of {wanted} drives are not possible with {drives} drives; possible sizes: {}", join(.possible))]
     Impossible { wanted: usize, drives: usize, possible: Vec<usize> },
 }
 

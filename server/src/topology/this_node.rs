@@ -1,8 +1,8 @@
-//! Which of the nodes this one is: the one whose host leads to an address of this machine and whose
-//! port is the port that is listened on.
+//! Identifies this node in the topology: its host resolves to an address of this machine and its
+//! port is the listening port.
 //!
-//! What was seen of each host is one thing, what follows from it another: the second is a pure
-//! function, so that every case is a test.
+//! Name resolution is separate from the decision, which is a pure function so that every case can
+//! be tested.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -31,7 +31,7 @@ impl Listening {
     }
 }
 
-/// What names are worth where the process runs.
+/// The runtime environment, which determines how reliable host names are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Surroundings {
     /// Names are as the operator set them up.
@@ -51,7 +51,7 @@ impl Surroundings {
     }
 }
 
-/// What the host of a node leads to.
+/// The result of resolving a node's host.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Seen {
     /// Or why there are none.
@@ -67,7 +67,7 @@ enum Verdict {
     Wait(String),
 }
 
-/// Finds this node. Among containers it waits for its name, and says so.
+/// Finds this node. In a container environment, waits for its name to resolve and logs the wait.
 pub fn find(
     topology: &Topology,
     listening: Listening,
@@ -152,16 +152,16 @@ fn decide(
             Ok(Verdict::Wait(nobody_here(nodes, seen, port)))
         }
         [] => Err(Refusal::machine(
-            "none of the nodes is this one",
+            "none of the drive URLs refers to this node",
             nobody_here(nodes, seen, port),
             "name this node by an address or name of this machine and the port of --address; every \
              node is given the same arguments, its own drives among them",
         )),
         [one, other, ..] => Err(Refusal::machine(
             format!("{} and {} are both this node", nodes[one], nodes[other]),
-            format!("both lead to this machine, at the port that is listened on, {port}"),
-            "name each node by one host alone; or let each listen at an address of its own, with \
-             --address HOST:PORT",
+            format!("both resolve to this machine and have its listening port, {port}"),
+            "use one host name per node, or give each node its own address with --address \
+             HOST:PORT",
         )),
     }
 }
@@ -194,8 +194,8 @@ fn check_distinct(nodes: &[NodeAddress], seen: &[Seen]) -> Result<(), Refusal> {
             let Some(other) = other.filter(|other| *other != node) else { continue };
             return Err(Refusal::machine(
                 format!("{other} and {node} are the same node"),
-                format!("both lead to {}", SocketAddr::new(*address, node.port)),
-                "name each node by one host alone",
+                format!("both resolve to {}", SocketAddr::new(*address, node.port)),
+                "use one host name per node",
             ));
         }
     }
@@ -224,7 +224,7 @@ fn check_paths(
             let Some(other) = other.filter(|other| other.node != place.node) else { continue };
             return Err(Refusal::usage(
                 format!("{} is named on {} and on {}", place.path.display(), of(other), of(place)),
-                "both are one machine, so it would be one drive that two nodes hold to be theirs",
+                "both are on one machine, so two nodes would share one drive",
                 "give each node of a machine directories of its own",
             ));
         }
@@ -241,8 +241,11 @@ fn check_reachable(node: &NodeAddress, seen: &Seen, listening: Listening) -> Res
     let flag = if listening.peers.is_some() { "--peer-address" } else { "--address" };
     Err(Refusal::machine(
         format!("other nodes would not reach this one, {node}"),
-        format!("its host does not lead to {listens}, where {flag} has it listen"),
-        format!("listen at every address, {flag} :PORT, or name the node by the one it listens at"),
+        format!("its host does not resolve to {listens}, the address given by {flag}"),
+        format!(
+            "listen on all addresses with {flag} :PORT, or use the listening address in the node's \
+         URLs"
+        ),
     ))
 }
 
@@ -258,10 +261,10 @@ fn nobody_here(nodes: &[NodeAddress], seen: &[Seen], port: u16) -> String {
         .collect();
     if ports.is_empty() {
         let unknown = unknown.unwrap_or_default();
-        return format!("no host of them leads to an address of this machine{unknown}");
+        return format!("none of their hosts resolves to an address of this machine{unknown}");
     }
     format!(
-        "on this machine they listen at {}, and --address has this one listen at {port}",
+        "the URLs for this machine have port {}, but --address has port {port}",
         ports.join(", ")
     )
 }

@@ -1,4 +1,4 @@
-//! A client of S3 for tests of the binary: one signed request for each connection.
+//! A minimal S3 client for tests of the binary: one signed request per connection.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

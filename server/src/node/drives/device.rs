@@ -1,9 +1,10 @@
-//! A block device as the place of a drive: what it holds, and whether anybody else uses it.
+//! Examines a block device: its contents, and whether it is in use.
 //!
-//! Invariants: a device is blank only if it has zeros wherever it is looked at, which is at both ends and at places
-//! spread over the rest. It is ours only if its first MiB has nothing but what a drive puts there: superblocks may
-//! outlast a file system that was made over them, and opening the drive would mend them at its cost. Nothing is
-//! written here but the operator's word, on a blank device.
+//! Invariants: a device is blank only if all sampled blocks are zero, at both ends and spread over
+//! the rest. It is a Basalt drive only if its first MiB contains nothing but drive structures:
+//! superblocks can survive under a new file system, and opening the drive would repair them and
+//! damage that file system. This module writes only the replacement marker, and only to a blank
+//! device.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Seek, SeekFrom};
@@ -20,7 +21,7 @@ use super::{Fault, State};
 use crate::node::bay::{DYING_PROCESS, LOCK_LOOK};
 use crate::topology::capacity;
 
-/// Where a blank device says that the drive that stood in its place is gone for good, and how.
+/// The block of a blank device that holds the replacement marker.
 pub const GIVEN_UP_AT: BlockIndex = BlockIndex(1);
 const GIVEN_UP: &[u8] = b"Basalt: the drive that stood here is gone for good.\n";
 
@@ -36,10 +37,10 @@ static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 const SIGNATURES: [(usize, &[u8], &str); 8] = [
     (0, b"XFSB", "an XFS file system"),
     (0, b"LUKS\xba\xbe", "an encrypted volume"),
-    (512, b"LABELONE", "a volume of LVM"),
+    (512, b"LABELONE", "an LVM volume"),
     (1080, b"\x53\xef", "an ext4 file system"),
     (4086, b"SWAPSPACE2", "swap space"),
-    (4096, b"\xfc\x4e\x2b\xa9", "a member of a RAID"),
+    (4096, b"\xfc\x4e\x2b\xa9", "a RAID member"),
     (65_600, b"_BHRfS_M", "a Btrfs file system"),
     (510, b"\x55\xaa", "a partition table or a boot sector"),
 ];
@@ -72,7 +73,7 @@ pub struct Device {
 }
 
 impl Device {
-    /// To be looked at, whoever uses it.
+    /// Opens the device for examination, even if it is in use.
     pub fn open(path: &Path) -> Result<Self, Fault> {
         let mut file = direct(OFlags::empty()).open(path).map_err(unusable)?;
         let number = file.metadata().map_err(unusable)?.rdev();
@@ -87,7 +88,8 @@ impl Device {
         Ok(Self { path: path.to_owned(), file, number, length })
     }
 
-    /// Keeps others from it for as long as the answer is held. A process that was killed has a moment to let go.
+    /// Claims the device exclusively until the result is dropped. Waits briefly for a killed
+    /// process to release it.
     pub(super) fn claim(&self) -> Result<File, Fault> {
         let mut left = DYING_PROCESS;
         loop {
@@ -127,11 +129,11 @@ impl Device {
         self.read(GIVEN_UP_AT, BlockCount(1)).is_ok_and(|block| says_given_up(&block))
     }
 
-    /// Writes the operator's word, durably.
+    /// Durably writes the replacement marker.
     pub fn give_up(&self) -> Result<(), Fault> {
         let claimed = self.claim()?;
         if self.contents()? != State::Blank {
-            return Err(Fault::new("a drive stands there by now", "leave it as it is"));
+            return Err(Fault::new("it now contains a drive", "leave it as it is"));
         }
         let mut block = Buffer::zeroed(BlockCount(1));
         block[..GIVEN_UP.len()].copy_from_slice(GIVEN_UP);
@@ -147,7 +149,7 @@ impl Device {
 
     fn foreign(&self, what: &str) -> Fault {
         Fault::new(
-            format!("it holds {what}, which is not ours"),
+            format!("it holds {what}, which is not Basalt data"),
             format!(
                 "name an empty device; if nothing on this one is needed, empty it first: {}",
                 emptying(&self.path)
@@ -161,7 +163,7 @@ pub fn emptying(path: &Path) -> String {
     format!("wipefs --all {0} && blkdiscard --zeroout {0}", path.display())
 }
 
-/// Past the kernel's cache, which may have what the device does not any more.
+/// Options that bypass the page cache, which may be stale.
 pub(super) fn direct(flags: OFlags) -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).custom_flags((flags | OFlags::DIRECT).bits().cast_signed());
@@ -206,7 +208,7 @@ fn data_at(at: BlockIndex) -> String {
 pub fn in_use() -> Fault {
     Fault::new(
         "the device is in use: it is mounted, part of a volume, open in another process, or it hangs",
-        "end that use (lsblk, fuser and dmesg tell of it), or name another device",
+        "release the device (see lsblk, fuser and dmesg), or name another device",
     )
 }
 
@@ -215,12 +217,14 @@ fn unusable(error: impl std::borrow::Borrow<io::Error>) -> Fault {
     let remedy = match error.kind() {
         ErrorKind::ResourceBusy => return in_use(),
         ErrorKind::NotFound => {
-            "attach the device, or correct its name; those in /dev/disk/by-id last"
+            "attach the device, or correct its name; names in /dev/disk/by-id are stable across \
+             reboots"
         }
         ErrorKind::PermissionDenied => {
-            "give it to the user that the server runs as: by chown, and by a rule of udev for later boots"
+            "chown the device to the user that the server runs as, and add a udev rule for \
+             later boots"
         }
-        _ => "check the device; dmesg tells of its errors",
+        _ => "check the device; see dmesg for device errors",
     };
     Fault::new(format!("the device cannot be used: {error}"), remedy)
 }

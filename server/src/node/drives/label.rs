@@ -13,7 +13,7 @@ use rustix::fs::OFlags;
 use super::device::direct;
 use super::storage_of;
 
-/// What the superblock of a seat's drive says, and where that drive can be.
+/// The superblock identity expected at a drive position, and the paths where that drive may be.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Label {
     pub deployment: DeploymentId,

@@ -45,7 +45,7 @@ fn foreign_directories_are_refused_and_left_alone() {
         ("photos", "holiday.jpg", "\"holiday.jpg\"", "empty"),
         ("minio", ".minio.sys/format.json", "MinIO drive", "docs/getting-started/migration.md"),
         ("strange", "basalt.data/x", "\"basalt.data\"", "the file itself"),
-        ("above", "d1/basalt.data", "\"d1\" in it is one", "as at their first start"),
+        ("above", "d1/basalt.data", "its subdirectory \"d1\" is", "as at their first start"),
     ] {
         let path = place.path().join(name);
         let entry = path.join(entry);

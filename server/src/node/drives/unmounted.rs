@@ -1,5 +1,6 @@
-//! Whether only some drives of a first start are mounted. No drive tells yet where it belongs, so they are compared: a
-//! directory is in doubt where it lies on a file system that another drive is mounted onto. Nothing is made here.
+//! Detects a first start at which only some drives are mounted. No drive is formatted yet, so the
+//! paths are compared: a directory is suspect if it is on the file system that holds another
+//! drive's mount point. Creates nothing.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -42,7 +43,8 @@ pub fn doubt(paths: &[PathBuf]) -> Option<Doubt> {
             "some have file systems of their own, and these have none: {}",
             unmounted.join(", ")
         ),
-        "mount them: otherwise they fill the file system below, and are hidden by a later mount",
+        "mount them: otherwise they fill the parent file system, and a later mount hides their \
+         data",
     );
     (!unmounted.is_empty()).then_some(Doubt { matter: Matter::Mounts, question })
 }

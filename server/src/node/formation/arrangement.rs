@@ -1,8 +1,8 @@
-//! Which of a node's paths serves which of its seats. Device names change with a reboot, and mounts with them, so the
-//! superblock of a drive decides and not the order of the command line. A pure function of what was found.
+//! Maps a node's paths to its drive positions, as a pure function of their contents. Device names
+//! and mounts can change at a reboot, so the superblock decides rather than the command-line order.
 //!
-//! Drives change seats only within their node. A path without a drive of this deployment gets a seat that no drive
-//! claims, so an empty path is never formatted for a drive that is at another path.
+//! Drives are reassigned only within their node. A path without a drive of this deployment gets an
+//! unclaimed position, so an empty path is never formatted for a drive that is at another path.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::{Found, Identity, identities, is_member, newest_map, places};
 
 pub type Seat = (SetIndex, DriveIndex);
 
-/// The path that the command line names for the seat `from` serves the seat `to`.
+/// The path given for position `from` serves position `to`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Move {
     pub from: Seat,
@@ -21,8 +21,9 @@ pub struct Move {
     pub has_drive: bool,
 }
 
-/// The paths that serve another seat than their own. `found` is by set, then by position, with [`Found::Unreached`] at
-/// the seats of other nodes. Every seat of this node has exactly one path afterwards.
+/// The paths that serve a position other than their own. `found` is indexed by set, then by
+/// position, with [`Found::Unreached`] for other nodes' drives. Afterwards every local position has
+/// exactly one path.
 pub fn moves(found: &[Vec<Found>]) -> Vec<Move> {
     let drives = of_main_deployment(found);
     let fits = |identity: &Identity| {

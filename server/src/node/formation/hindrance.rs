@@ -1,4 +1,4 @@
-//! Why a node does not start, or not yet, in words for its operator.
+//! The reasons why bootstrap fails or waits, and their messages.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use basalt_net::node::NodeIndex;
 
 use super::FOUNDER;
 
-/// What is formed.
+/// Why drives are being formatted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Occasion {
     FirstStart,
@@ -25,34 +25,34 @@ impl fmt::Display for Occasion {
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
-    #[error("{occasion} needs every drive: set {}, drive {}: {reason}", set.0, position.0)]
+    #[error("{occasion} needs every drive: set {}, position {}: {reason}", u32::from(set.0) + 1, position.0)]
     NotAllBlank { occasion: Occasion, set: SetIndex, position: DriveIndex, reason: String },
     #[error(
-        "a drive of set {}, place {} stands where the command line has set {}, place {}, and it adds \
-         sets",
-        found.0.0, found.1.0, seat.0.0, seat.1.0
+        "the command line adds erasure sets, but the drive of set {}, position {} is at the \
+         path for set {}, position {}",
+        u32::from(found.0.0) + 1, found.1.0, u32::from(seat.0.0) + 1, seat.1.0
     )]
     OtherSeat { seat: (SetIndex, DriveIndex), found: (SetIndex, DriveIndex) },
     #[error(
-        "a new pool needs {needed} drives of each set that is there, and set {} has {shown}",
-        set.0
+        "a new pool needs {needed} drives of each existing set, but set {} has {shown}",
+        u32::from(set.0) + 1
     )]
     TooFewToAdd { set: SetIndex, shown: usize, needed: usize },
-    #[error("the deployment has {formed} sets, and the command line makes it {given}")]
+    #[error("the deployment has {formed} sets, but the command line has {given}")]
     FewerSets { formed: u16, given: usize },
-    #[error("the drives of set {} stand where the command line has set {}", found.0, set.0)]
+    #[error("the drives of set {} are at the paths for set {}", u32::from(found.0) + 1, u32::from(set.0) + 1)]
     OtherOrder { set: SetIndex, found: SetIndex },
     #[error(
-        "no drive of set {} shows itself, and the others were formatted by a release that did not \
-         note how many sets there are",
-        set.0
+        "no drive of set {} was found, and the other drives were formatted by a build that did \
+         not record the number of sets",
+        u32::from(set.0) + 1
     )]
     Uncounted { set: SetIndex },
     #[error("the drives belong to several deployments: {one} and {other}")]
     SeveralDeployments { one: DeploymentId, other: DeploymentId },
     #[error(
-        "set {} was formatted with {formatted} drives, and the command line makes it {given}",
-        set.0
+        "set {} was formatted with {formatted} drives, but the command line has {given}",
+        u32::from(set.0) + 1
     )]
     OtherSetSize { set: SetIndex, formatted: usize, given: usize },
 }
@@ -90,26 +90,33 @@ impl Waiting {
 impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            // A replaced node cannot distinguish its empty drives from a first start.
+            Self::Nodes { occasion: Occasion::FirstStart, nodes } => write!(
+                f,
+                "no formatted drives found; asking peers for the cluster's state (a first start \
+                 needs every node); no answer yet from {}",
+                Names(nodes)
+            ),
             Self::Nodes { occasion, nodes } => {
                 write!(f, "{occasion} needs every node; no answer yet from {}", Names(nodes))
             }
             Self::Drive { occasion, set, position, node, reason } => write!(
                 f,
-                "{occasion} needs every drive; set {}, drive {} on {}: {reason}",
-                set.0,
+                "{occasion} needs every drive; set {}, position {} on {}: {reason}",
+                u32::from(set.0) + 1,
                 position.0,
                 Names(&[*node])
             ),
             Self::Founder(Occasion::FirstStart) => {
-                f.write_str("the first node of the command line forms the deployment")
+                f.write_str("the first node on the command line has to format the deployment")
             }
             Self::Founder(Occasion::NewPool) => {
-                f.write_str("the first node of the command line forms the new pool")
+                f.write_str("the first node on the command line has to format the new pool")
             }
             Self::Identities { set, shown, needed, nodes } => write!(
                 f,
-                "{shown} of {needed} drives that set {} needs are there; no answer yet from {}",
-                set.0,
+                "found {shown} of {needed} drives that set {} needs; no answer yet from {}",
+                u32::from(set.0) + 1,
                 Names(nodes)
             ),
         }

@@ -1,4 +1,4 @@
-//! Every case of a start.
+//! Tests every bootstrap decision.
 
 use super::*;
 

@@ -1,5 +1,6 @@
-//! What a set has given away since the last pool was added. It is kept in the store, so that every node can tell
-//! administrators, also after a restart. No step of a move depends on it.
+//! Counts the data that an erasure set has moved out since the last pool was added. The counts are
+//! stored, so every node can report them, even after a restart. Rebalancing does not depend on
+//! them.
 
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::SetIndex;
@@ -41,7 +42,8 @@ impl Moved {
         }))
     }
 
-    /// Leaves what a node has written that came further: that one may never write again.
+    /// Stores the counts, unless another node has stored more progress: that node may never write
+    /// again.
     pub(super) async fn write<M: Mailbox, R: Runtime>(
         self,
         store: &Store<M, R>,

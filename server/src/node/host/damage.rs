@@ -1,10 +1,10 @@
-//! A drive that is damaged as a whole: it cannot read its journal, its manifest, or an index page that opening it needs
-//! ([`super::index_repair`] has single pages). It may have been read wrong, because
-//! of a controller, a cable or a memory module that is well again. So it is read anew now and then, and is opened again
-//! once all of it is there.
+//! Handles a drive that cannot read its journal, its manifest or an index page needed to open it
+//! ([`super::index_repair`] handles single pages). A controller, cable or memory fault may be
+//! transient, so the drive is reread periodically and reopened once it is fully readable.
 //!
-//! Where that lasts, and every other drive of the set is sound and votes, it is salvaged: it becomes a newcomer with
-//! all that it can still read, and gets the rest from the others. Of two damaged drives of a set neither ever is.
+//! If the damage persists and all other drives of the set are healthy and voting, the drive is
+//! salvaged: it becomes a learner, keeps its readable data and is healed. If two drives of a set
+//! are damaged, neither is salvaged.
 
 use std::cell::Cell;
 use std::rc::{Rc, Weak};
@@ -27,7 +27,8 @@ const READ_AGAIN_AFTER_MAX: Duration = Duration::from_secs(300);
 const TELL_INTERVAL: Duration = Duration::from_secs(60);
 
 impl<B: Bay, R: Runtime> Host<B, R> {
-    /// Looks after an open drive that is damaged, once for each. It is given `patience` to be read well again.
+    /// Starts recovery of a damaged open drive, once per drive. The drive has `patience` to become
+    /// readable again.
     pub(super) fn look_after_damaged<M: Mailbox>(
         self: &Rc<Self>,
         drive: &Rc<Drive<R, B::Storage>>,
@@ -42,19 +43,21 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 drive = name,
                 set,
                 %damage,
-                "drive is damaged: it cannot read an index page that it needs for writing. It serves reads of all \
-                 other keys, and reads the page again now and then. Check the health of its device. If this lasts, \
-                 copy the objects to another store"
+                "drive is damaged: it cannot read an index page that it needs for writing. It \
+                 serves reads of all other keys, and retries the page periodically. Check the \
+                 health of its device. If this persists, copy the objects to another store"
             );
         } else {
             tracing::error!(
                 drive = name,
                 set,
                 %damage,
-                "drive is damaged: its journal or index lost acknowledged state. It only helps to read payloads, and \
-                 is read again now and then, in case it was only read wrong. Lost index pages are rebuilt at once. \
-                 A lost journal or manifest is repaired after {} s if all other drives of its set are healthy. If the \
-                 drive is too full for a second index, put an empty drive in its place. Check the health of its device",
+                "drive is damaged: its journal or index lost acknowledged state. It serves only \
+                 shard reads, and is reread periodically in case the error was transient. Lost \
+                 index pages are rebuilt at once. A lost journal or manifest is repaired after \
+                 {} s if all other drives of its set are healthy. If the drive is too full for \
+                 a second index, put an empty drive in its place. Check the health of its \
+                 device",
                 patience.as_secs()
             );
         }
@@ -69,9 +72,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                     tracing::info!(
                         drive = host.bay.name(),
                         set = host.set.0,
-                        "all that the drive lacked can be read again: it is opened anew"
+                        "damaged drive is fully readable again; reopening it"
                     );
-                    host.retire(&drive, "it is opened anew");
+                    host.retire(&drive, "it is being reopened");
                     return;
                 }
                 if host.runtime.now().since(since) >= patience
@@ -101,7 +104,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             && OtherDrives::of(store, self.set, self.position).are_healthy().await
     }
 
-    /// Salvages the drive that stands here, if it is the one that was closed for that. Says whether it did.
+    /// Salvages the drive at this location if it was closed for salvage. Returns whether it did.
     pub(super) async fn salvage<M: Mailbox>(
         &self,
         found: DriveId,
@@ -145,7 +148,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             set,
             kept,
             of,
-            "drive salvaged: the keys and shards that it lacks come from the others"
+            "drive salvaged: its missing keys and shards are healed from the other drives"
         );
         Ok(true)
     }

@@ -1,13 +1,13 @@
-//! How what stands in a place becomes a member of its set.
+//! Makes the drive at a location a member of its erasure set.
 //!
-//! - The drive that the set's map names is opened.
-//! - An empty place gets a new drive, where [`vacancy`](crate::node::vacancy) says so.
-//! - Any other drive of this place, one that was replaced meanwhile or has not joined yet, joins with all that
-//!   it holds. Whichever drive took its place is given up: it does not stand here any more.
-//! - One that was left behind, so that it may hold what was deleted and purged, joins with its shards alone.
+//! - The drive named in the set's map is opened.
+//! - An empty location is formatted if [`vacancy`](crate::node::vacancy) allows it.
+//! - Any other drive of this position, replaced meanwhile or not yet joined, joins with all its
+//!   data. The drive that replaced it is dropped, because it is no longer present.
+//! - A drive old enough to hold purged keys joins with its shards only.
 //!
-//! Who joins does not vote until a full compare has found it to lack nothing. Only what is blank is ever
-//! formatted.
+//! A joining drive does not vote until a full comparison finds nothing missing. Only blank
+//! locations are formatted.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use crate::object::Store;
 use crate::object::repair::membership::Muster;
 
 impl<B: Bay, R: Runtime> Host<B, R> {
-    /// Opens the drive that stands here again, or has it join its set.
+    /// Reopens the drive at this location, or has it join its set.
     pub(super) async fn take_back<M: Mailbox>(
         &self,
         identity: &Identity,
@@ -37,8 +37,11 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         let here = (self.deployment, self.set, self.position);
         if (identity.deployment, identity.set, identity.position) != here {
             return Err(format!(
-                "it belongs to deployment {}, set {}, place {}. If drives changed places, restart this node",
-                identity.deployment, identity.set.0, identity.position.0
+                "it belongs to deployment {}, set {}, position {}. If drives changed places, \
+                 restart this node",
+                identity.deployment,
+                u32::from(identity.set.0) + 1,
+                identity.position.0
             ));
         }
         // A drive installs decided maps only; this one may be the first to show a newer one.
@@ -54,7 +57,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
         if map.drives[usize::from(self.position.0)].drive == identity.drive {
             self.open().await.map_err(|error| text(&error))?;
-            tracing::info!(drive = self.bay.name(), set = self.set.0, "drive is back");
+            tracing::info!(drive = self.bay.name(), set = self.set.0, "drive is back online");
             return Ok(());
         }
         // It says nothing by a map in which it still votes.
@@ -82,8 +85,8 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         tracing::warn!(
             drive = self.bay.name(),
             set = self.set.0,
-            "drive is from before deleted keys were purged: it keeps its shards, and gets its \
-             records anew from the others"
+            "drive is older than the last purge of deleted keys: it keeps its shards, and its \
+             metadata is healed from the other drives"
         );
         let map = store.map(self.set);
         if map.drives.contains(&Member { drive, voting: true }) {
@@ -102,7 +105,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         opened
     }
 
-    /// Formats an empty place, if that may be, and has the new drive join the set.
+    /// Formats an empty location, if allowed, and has the new drive join the set.
     pub(super) async fn fill_vacancy<M: Mailbox>(
         &self,
         empty_for: Duration,
@@ -110,7 +113,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         store: &Store<M, R>,
     ) -> Result<(), String> {
         if store.map(self.set).epoch == Epoch(0) {
-            return Err("no drive of its set is here to repair it from".to_owned());
+            return Err("no drive of its erasure set is available to heal it from".to_owned());
         }
         let Muster { missing, spare, deciding_without, majority_without } =
             store.muster(self.set).await;
@@ -131,7 +134,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             if hesitation.may_be_overruled() && !is_given_up {
                 let command = format!("basalt replace {}", self.bay.name());
                 reason += &format!(
-                    ". If the drive that stood here is gone for good, say so on this machine: {command}"
+                    ". If the previous drive is permanently lost, run on this machine: {command}"
                 );
             }
             return Err(reason);
@@ -143,9 +146,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         self.join(drive, store).await.map_err(|error| text(&error))
     }
 
-    /// Makes the drive that stands here a member of the set, without a vote. Formatted as a candidate, or
-    /// under a map that does not know it, it may already help to decide the map that admits it: else a set that
-    /// lost N drives where W needs more than the others could never be made whole again.
+    /// Adds the drive to the set as a learner. Formatted as a candidate, or under a map that lacks
+    /// it, the drive may already help to decide the map that admits it. Otherwise a set with fewer
+    /// than W remaining drives could never be healed.
     pub(super) async fn join<M: Mailbox>(
         &self,
         drive: DriveId,
@@ -166,7 +169,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             drive = self.bay.name(),
             set = self.set.0,
             position = self.position.0,
-            "drive joined its set; it votes once it has everything"
+            "healing started; the drive counts towards quorum when it ends"
         );
         Ok(())
     }
@@ -208,7 +211,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 host.compare_and_admit(&store).await
             };
             if let Err(error) = result {
-                tracing::warn!(drive = host.bay.name(), %error, "drive is not admitted yet");
+                tracing::warn!(drive = host.bay.name(), %error, "healing drive does not count towards quorum yet");
             }
             host.comparing.set(false);
         });
@@ -224,7 +227,12 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         let (name, set) = (self.bay.name(), self.set.0);
         let compared = store.compare(self.set, self.position).await?;
         if compared.lacking > 0 {
-            tracing::info!(drive = name, set, lacking = compared.lacking, "compare is repeated");
+            tracing::info!(
+                drive = name,
+                set,
+                lacking = compared.lacking,
+                "healing needs another pass"
+            );
             return Ok(());
         }
         store.admit(self.set, self.position, &map.drives).await?;
@@ -232,7 +240,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             drive = self.bay.name(),
             set,
             keys = compared.brought,
-            "drive refilled: it has everything and votes again"
+            "drive healed: it counts towards quorum again"
         );
         Ok(())
     }

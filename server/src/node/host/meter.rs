@@ -1,5 +1,5 @@
-//! What is measured of the requests to one drive, for the metrics. Those that are answered within the call are not
-//! timed: they wait for no device.
+//! Request metrics of one drive. Requests that complete synchronously are not timed, because they
+//! do not wait for the device.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -57,7 +57,7 @@ struct Times {
     count: u32,
 }
 
-/// What a meter shows.
+/// A snapshot of a drive's request metrics.
 #[derive(Debug)]
 pub(crate) struct Measured {
     pub(crate) waiting: u64,
@@ -70,7 +70,7 @@ pub(crate) struct Measured {
 }
 
 impl Meter {
-    /// A request waits until what is returned is dropped.
+    /// Counts a request as waiting until the returned guard is dropped.
     pub(super) fn waits(&self, kind: Kind, clock: &impl Clock) -> impl Sized {
         let began = clock.now();
         self.waiting.update(|count| count + 1);

@@ -51,7 +51,7 @@ pub(super) enum Freshness {
     Diverged,
 }
 
-/// What a host does with a request.
+/// How the supervisor handles a request.
 pub(super) enum Screened {
     Serve,
     /// The request is screened again when this resolves.
@@ -333,8 +333,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                     tracing::warn!(
                         drive = self.bay.name(),
                         set = self.set.0,
-                        "drive stays down: other drives of its set are older than it, and too few are online to \
-                         tell whether the set was restored without it. Bring the other drives online"
+                        "drive stays offline: other drives of its set are older than it, and \
+                         too few are online to tell whether the set was restored without it. \
+                         Bring the other drives online"
                     );
                 }
             }
@@ -343,8 +344,9 @@ impl<B: Bay, R: Runtime> Host<B, R> {
                 tracing::error!(
                     drive = self.bay.name(),
                     set = self.set.0,
-                    "drive stays down: most drives of its set were restored from a snapshot, and it was not. Stop \
-                     its node, and restore the drive from the same snapshot or put an empty drive in its place"
+                    "drive stays offline: most drives of its set were restored from a snapshot, \
+                     and it was not. Stop its node, and restore the drive from the same \
+                     snapshot or put an empty drive in its place"
                 );
             }
         }

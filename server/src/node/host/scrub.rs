@@ -1,5 +1,5 @@
-//! Scrub of the drive in a place, for as long as the core runs. What it finds to be wrong is given to the
-//! one mechanism that rebuilds shards: the drive counts it as missing, and its key is settled anew.
+//! Scrubs one drive while the core runs. Corrupt shards go through normal healing: the drive counts
+//! the shard as missing, and its key is settled again.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const WAIT: Duration = Duration::from_secs(10);
 const MASSES: u64 = 100;
 
 impl<B: Bay, R: Runtime> Host<B, R> {
-    /// Verifies what stands here, again and again, as fast as `pace` says; where it says nothing, not at all.
+    /// Scrubs the drive repeatedly at the rate that `pace` returns; `None` disables scrubbing.
     pub async fn scrub_forever<M: Mailbox>(
         self: Rc<Self>,
         store: Store<M, R>,
@@ -72,7 +72,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         let scrubbed = match drive.scrub(pace).await {
             Ok(scrubbed) => scrubbed,
             Err(error) => {
-                tracing::debug!(drive = self.bay.name(), %error, "drive is not scrubbed now");
+                tracing::debug!(drive = self.bay.name(), %error, "scrub of the drive postponed");
                 return WAIT;
             }
         };
@@ -82,7 +82,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         if let Some(unsound) = scrubbed.unsound {
             let Unsound { payload, key, error, .. } = &unsound;
             let name = self.bay.name();
-            tracing::warn!(drive = name, ?key, %payload, %error, "scrub found a shard that is wrong");
+            tracing::warn!(drive = name, ?key, %payload, %error, "scrub found a corrupt shard");
             self.hand_to_healing(drive, store, unsound).await;
         }
         scrubbed.rest
@@ -111,7 +111,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             Err(error) => Err(error.to_string()),
         };
         if let Err(error) = handed {
-            tracing::debug!(drive = self.bay.name(), %payload, error, "shard not handed to healing yet");
+            tracing::debug!(drive = self.bay.name(), %payload, error, "corrupt shard not queued for healing yet");
             drive.defer_unsound(unsound);
             return false;
         }
@@ -119,7 +119,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
             tracing::error!(
                 drive = self.bay.name(),
                 shards = unsound.count,
-                "the drive gives back other bytes than it was given, again and again: replace it"
+                "the drive repeatedly returns corrupt data: replace it"
             );
         }
         true

@@ -1,4 +1,4 @@
-//! Lines to servers of the test's own, on loopback.
+//! Tests outbound connections against loopback servers.
 
 #![expect(clippy::disallowed_methods, reason = "the other side is a thread of the test's own")]
 

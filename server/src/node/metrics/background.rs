@@ -1,5 +1,5 @@
-//! What cores know beside their requests: of their drives, of repair, of links to other nodes, and of the survey.
-//! A core tells what it has at hand. What takes time to find out is begun then, for the next who asks.
+//! Per-core metrics of drives, healing, peer connections and the usage scanner. A core reports
+//! cached values and starts slow measurements for the next scrape.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -129,20 +129,46 @@ impl Gauges {
 impl Teller<'_> {
     pub(super) fn background(&self, all: &Background, now: Moment, text: &mut Text) {
         for (name, help, count) in [
-            ("minio_inter_node_traffic_sent_bytes", "Bytes to other nodes.", all.sent_bytes),
-            ("minio_inter_node_traffic_received_bytes", "Bytes from them.", all.received_bytes),
-            ("basalt_settled_keys_total", "Keys that repair has left whole.", all.settled),
-            ("minio_node_ilm_versions_scanned", "Versions that rules judged.", all.expiry.judged),
-            ("basalt_lifecycle_expired_total", "Versions that they deleted.", all.expiry.expired),
-            ("basalt_lifecycle_aborted_total", "Uploads that they aborted.", all.expiry.aborted),
-            ("basalt_lifecycle_failures_total", "Steps left to a later pass.", all.expiry.failures),
-            ("basalt_lifecycle_passes_total", "Buckets gone through.", all.expiry.passes),
+            ("minio_inter_node_traffic_sent_bytes", "Bytes sent to other nodes.", all.sent_bytes),
+            (
+                "minio_inter_node_traffic_received_bytes",
+                "Bytes received from other nodes.",
+                all.received_bytes,
+            ),
+            ("basalt_settled_keys_total", "Keys healed to full redundancy.", all.settled),
+            (
+                "minio_node_ilm_versions_scanned",
+                "Versions checked against lifecycle rules.",
+                all.expiry.judged,
+            ),
+            (
+                "basalt_lifecycle_expired_total",
+                "Versions deleted by lifecycle rules.",
+                all.expiry.expired,
+            ),
+            (
+                "basalt_lifecycle_aborted_total",
+                "Multipart uploads aborted by lifecycle rules.",
+                all.expiry.aborted,
+            ),
+            (
+                "basalt_lifecycle_failures_total",
+                "Failed lifecycle actions, retried in a later pass.",
+                all.expiry.failures,
+            ),
+            ("basalt_lifecycle_passes_total", "Lifecycle passes over a bucket.", all.expiry.passes),
         ] {
             text.single(name, help, "counter", self.server, count);
         }
         let name = "minio_heal_time_last_activity_nano_seconds";
         let idle = now.since(all.settled_at).as_nanos();
-        text.single(name, "Since repair settled a key, or the start.", "gauge", self.server, idle);
+        text.single(
+            name,
+            "Nanoseconds since a key was last healed, or since start-up.",
+            "gauge",
+            self.server,
+            idle,
+        );
         self.own_drives(&all.drives, text);
     }
 
@@ -150,10 +176,10 @@ impl Teller<'_> {
         let server: (&str, &dyn Display) = ("server", &self.server);
         let path = |seat: &Seat| &self.places.seat(seat.0, seat.1).path;
         let figures: [Figure<Drive, Option<u64>>; 4] = [
-            ("free_inodes", "Of the drive's file system.", |one| one.free_inodes),
-            ("io_waiting", "Requests that wait for the drive.", |one| Some(one.measured.waiting)),
-            ("errors_availability", "Requests that it failed.", |one| Some(one.measured.failures)),
-            ("errors_timeout", "Times that it fell silent.", |one| Some(one.measured.silences)),
+            ("free_inodes", "Free inodes of the drive's file system.", |one| one.free_inodes),
+            ("io_waiting", "Requests waiting for the drive.", |one| Some(one.measured.waiting)),
+            ("errors_availability", "Failed drive requests.", |one| Some(one.measured.failures)),
+            ("errors_timeout", "Drive timeouts.", |one| Some(one.measured.silences)),
         ];
         for (figure, help, value) in figures {
             let name = format!("minio_node_drive_{figure}");
@@ -169,7 +195,7 @@ impl Teller<'_> {
             }
         }
         let name = "minio_node_drive_latency_us";
-        text.family(name, "Mean of the requests that waited in the last minute.", "gauge");
+        text.family(name, "Mean latency in microseconds of requests that waited for the drive in the last minute.", "gauge");
         for (seat, drive) in drives {
             for (kind, mean) in &drive.measured.means {
                 text.sample(

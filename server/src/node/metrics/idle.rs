@@ -1,5 +1,6 @@
-//! What MinIO's dashboards ask for of replication and of the master key. Versions that were sent and tries that failed
-//! are counted; the rest is zero. What would describe a target or a link to it is left out: zero would say that it is down.
+//! Replication and KMS metrics that MinIO's dashboards query. Replicated versions and failed
+//! attempts are counted; the rest are zero. Target and link metrics are omitted, because zero would
+//! mean offline.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ const OF_NODE: [&str; 13] = [
 const AMOUNTS: [(&str, &str); 3] =
     [("received", "counter"), ("last_hour_failed", "gauge"), ("last_minute_failed", "gauge")];
 const PROXIED: [&str; 5] = ["get", "head", "get_tagging", "put_tagging", "delete_tagging"];
-const NOT_COUNTED: &str = "0: it is not counted here.";
+const NOT_COUNTED: &str = "Always 0: not measured by Basalt.";
 
 pub(super) fn replication_of_node(server: &str, text: &mut Text) {
     for figure in OF_NODE {
@@ -34,8 +35,8 @@ pub(super) fn replication_of_node(server: &str, text: &mut Text) {
 
 pub(super) fn replication_of_cluster(server: &str, replicated: Replicated, text: &mut Text) {
     for (figure, help, amount) in [
-        ("sent", "Of versions that this node has sent to targets.", replicated.sent),
-        ("total_failed", "Of this node's tries that have failed.", replicated.failed),
+        ("sent", "Total for versions that this node has replicated.", replicated.sent),
+        ("total_failed", "Total for this node's failed replication attempts.", replicated.failed),
     ] {
         for (unit, value) in [("bytes", amount.bytes), ("count", amount.count)] {
             text.single(
@@ -60,18 +61,18 @@ pub(super) fn replication_of_cluster(server: &str, replicated: Replicated, text:
     }
 }
 
-/// Of a node that has had one for so long.
+/// Writes the KMS metrics of a node that has had a master key for `held`.
 pub(super) fn master_key(server: &str, held: Duration, text: &mut Text) {
-    text.single("minio_cluster_kms_online", "1: the node has a master key.", "gauge", server, 1);
+    text.single("minio_cluster_kms_online", "1 if the node has a master key.", "gauge", server, 1);
     text.single(
         "minio_cluster_kms_uptime",
-        "For so many seconds.",
+        "Seconds since the master key was loaded.",
         "gauge",
         server,
         held.as_secs(),
     );
     for outcome in ["success", "error", "failure"] {
         let name = format!("minio_cluster_kms_request_{outcome}");
-        text.single(&name, "0: the key is in the node's memory.", "counter", server, 0);
+        text.single(&name, "Always 0: the master key is held in memory.", "counter", server, 0);
     }
 }

@@ -1,8 +1,9 @@
-//! The survey: a walk through the versions of all buckets, for what drives do not count, namely how sizes and numbers of
-//! versions are distributed. Its counters have the names of MinIO's scanner, and its passes are that one's cycles.
+//! The usage scanner: lists the versions of all buckets for the size and version-count
+//! distributions, which drives do not track. Its counters and cycles are named after MinIO's
+//! scanner.
 //!
-//! It only lists. A pass begins when metrics or cycles are asked for, so a store that nobody watches is not walked; and it
-//! rests so much that all nodes together list for a fiftieth of the time.
+//! The scanner only lists. A scan starts when metrics or cycles are requested, so an unmonitored
+//! deployment is not scanned. It sleeps so that all nodes together list for a fiftieth of the time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -66,7 +67,7 @@ struct Distribution {
     versions: [u64; VERSIONS.len()],
 }
 
-/// Since the process started.
+/// Scan counters since the process started.
 #[derive(Clone, Copy, Default)]
 struct Passed {
     keys: u64,
@@ -110,7 +111,7 @@ pub(super) struct Surveyed {
     last: Option<(Moment, Arc<BTreeMap<String, Distribution>>)>,
 }
 
-/// On the one core that does it for the node.
+/// The usage scanner, which runs on one core of the node.
 pub(super) struct Survey<M: Mailbox, R: Runtime> {
     store: Store<M, R>,
     nodes: u32,
@@ -145,7 +146,8 @@ impl<M: Mailbox, R: Runtime> Survey<M, R> {
         let survey = Rc::clone(self);
         self.store.runtime().spawn(async move {
             let passed = survey.pass().await;
-            let passed = passed.inspect_err(|error| tracing::debug!(%error, "survey broken off"));
+            let passed =
+                passed.inspect_err(|error| tracing::debug!(%error, "usage scan interrupted"));
             survey.surveyed.borrow_mut().cycles.is_under_way = false;
             let pause = (survey.pause)();
             let rest = if passed.is_ok() { pause } else { RETRY };
@@ -250,19 +252,23 @@ impl Count {
 type Family = (&'static str, &'static str, &'static [Range], fn(&Distribution) -> &[u64]);
 
 const FAMILIES: [Family; 2] = [
-    ("objects_size_distribution", "Keys by the bytes of their versions.", &SIZES, |one| &one.sizes),
-    ("objects_version_distribution", "Keys by their versions.", &VERSIONS, |one| &one.versions),
+    ("objects_size_distribution", "Objects by total size of their versions.", &SIZES, |one| {
+        &one.sizes
+    }),
+    ("objects_version_distribution", "Objects by number of versions.", &VERSIONS, |one| {
+        &one.versions
+    }),
 ];
 
 impl Surveyed {
     pub(super) fn cluster(&self, server: &str, now: Moment, text: &mut Text) {
         let Passed { keys, versions, folders, buckets_begun, buckets_ended } = self.passed;
         for (figure, help, count) in [
-            ("objects_scanned", "Keys that the survey has passed.", keys),
-            ("versions_scanned", "Their versions.", versions),
-            ("directories_scanned", "Their folders.", folders),
-            ("bucket_scans_started", "Walks through a bucket that began.", buckets_begun),
-            ("bucket_scans_finished", "Those that came to its end.", buckets_ended),
+            ("objects_scanned", "Objects scanned by the usage scanner.", keys),
+            ("versions_scanned", "Versions scanned.", versions),
+            ("directories_scanned", "Directories scanned.", folders),
+            ("bucket_scans_started", "Bucket scans started.", buckets_begun),
+            ("bucket_scans_finished", "Bucket scans finished.", buckets_ended),
         ] {
             text.single(&format!("minio_node_scanner_{figure}"), help, "counter", server, count);
         }
@@ -297,7 +303,7 @@ impl Surveyed {
 
 fn age(age: Duration, server: &str, text: &mut Text) {
     let name = "minio_usage_last_activity_nano_seconds";
-    text.single(name, "Since the last survey ended.", "gauge", server, age.as_nanos());
+    text.single(name, "Time since the last usage scan ended.", "gauge", server, age.as_nanos());
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What buckets have, by MinIO's names. Its versions include delete markers.
+//! Bucket usage metrics, under MinIO's names. Version counts include delete markers.
 
 use std::fmt::Display;
 
@@ -43,5 +43,5 @@ pub(super) fn buckets(used: Option<&[(Bucket, Usage)]>, server: &str, text: &mut
         tell(&format!("minio_bucket_{figure}"), help, &|_, usage| Some(value(usage)));
     }
     let quota = "minio_bucket_quota_total_bytes";
-    tell(quota, "What the bucket may have.", &|bucket, _| bucket.quota_bytes);
+    tell(quota, "Bucket quota in bytes.", &|bucket, _| bucket.quota_bytes);
 }

@@ -1,4 +1,4 @@
-//! What this node has sent to webhooks: audits, the log, events.
+//! Delivery metrics of this node's audit, log and event webhooks.
 
 use std::fmt::Display;
 
@@ -7,11 +7,11 @@ use crate::events;
 use crate::s3::Counts;
 use crate::webhook::{self, Sent};
 
-const DOCUMENTS: &str = "Documents for the target.";
-const FAILURES: &str = "Those that did not reach it, by attempt.";
-const WAITING: &str = "Those that wait.";
-const SKIPPED: &str = "Those lost to a full queue.";
-const SENDING: &str = "Requests to it that are under way.";
+const DOCUMENTS: &str = "Messages for the target.";
+const FAILURES: &str = "Failed message deliveries, counted per attempt.";
+const WAITING: &str = "Queued messages.";
+const SKIPPED: &str = "Messages dropped because the queue was full.";
+const SENDING: &str = "Webhook requests in flight.";
 
 const MESSAGES: [(Figure<Sent>, &str); 2] = [
     (("total_messages", DOCUMENTS, |one| one.documents), "counter"),
@@ -24,7 +24,7 @@ const OF_TARGET: [(Figure<Sent>, &str); 4] = [
     waiting("queue_length"),
 ];
 const OF_ALL_TARGETS: [(Figure<Sent>, &str); 4] = [
-    (("events_sent_total", "Events that targets took.", |all| all.delivered), "counter"),
+    (("events_sent_total", "Events delivered to targets.", |all| all.delivered), "counter"),
     (("events_errors_total", FAILURES, |all| all.failures), "counter"),
     (("events_skipped_total", SKIPPED, |all| all.skipped), "counter"),
     (("current_send_in_progress", SENDING, |all| all.sending), "gauge"),
@@ -61,7 +61,7 @@ pub(super) fn tell(counts: &Counts, server: &str, text: &mut Text) {
     let skipped: Figure<Sent> = ("skipped_total", SKIPPED, |one| one.skipped);
     families("basalt_webhook", &[(skipped, "counter")], &logs, server, text);
     let online = "minio_cluster_webhook_online";
-    text.family(online, "0: the last attempt failed.", "gauge");
+    text.family(online, "0 if the last delivery attempt failed.", "gauge");
     for row @ ([_, (_, name)], _) in &logs {
         sample(online, row, server, webhook::is_online(name).into(), text);
     }

@@ -34,13 +34,13 @@ const KEYS_AT_ONCE: usize = 16;
 pub(crate) enum Obstacle {
     #[error("this is the only node")]
     OnlyNode,
-    #[error("set {} has no write quorum without this node", .0.0)]
+    #[error("set {} has no write quorum without this node", .0.0 + 1)]
     Quorum(SetIndex),
-    #[error("objects of set {} are pending heal and need this node's drives", .0.0)]
+    #[error("objects of set {} are pending heal and need this node's drives", .0.0 + 1)]
     Shards(SetIndex),
-    #[error("set {} has more than {} objects pending heal, too many to check", .0.0, UNSETTLED_MAX)]
+    #[error("set {} has more than {} objects pending heal, too many to check", .0.0 + 1, UNSETTLED_MAX)]
     TooMany(SetIndex),
-    #[error("the drives of set {} did not answer the check", .0.0)]
+    #[error("the drives of set {} did not answer the check", .0.0 + 1)]
     NoAnswer(SetIndex),
     #[error("the check did not finish within {} s", DEADLINE.as_secs())]
     Timeout,

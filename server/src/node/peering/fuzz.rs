@@ -1,5 +1,4 @@
-//! Frames and handshakes that no node would send: each is understood or refused, and what is understood
-//! stays within its limits.
+//! Fuzzes peer frames and handshakes: each is parsed within its limits or rejected.
 
 use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::request::{Reply, Request, RunRead, SmallShard};

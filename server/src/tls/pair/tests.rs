@@ -71,7 +71,7 @@ fn a_chain_is_put_in_order() {
     }
     let without_own = load(&format!("{middle}{root}"), &own_key.serialize_pem());
     let told = without_own.expect_err("none is of the key");
-    assert!(told.starts_with("public.crt: none of its certificates is of the key"), "{told}");
+    assert!(told.starts_with("public.crt: none of its certificates matches the key"), "{told}");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn what_cannot_be_used_says_why_and_what_to_do() {
         (&own, "nothing", "private.key", "", "PEM"),
         (version_1, its_key, "public.crt", "X.509 version 1", "version 3"),
         ("nothing", &key, "public.crt", "no certificate", "PEM"),
-        (&own, its_key, "public.crt", "of the key in private.key", "made for this key"),
+        (&own, its_key, "public.crt", "matches the key in private.key", "made for this key"),
     ] {
         let told = load(certificate, key).expect_err("it cannot be used");
         let parts = [file, cause, remedy];

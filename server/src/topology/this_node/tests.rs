@@ -72,12 +72,15 @@ fn nodes_of_one_port_are_told_apart_by_the_address_that_is_listened_on() {
 #[test]
 fn no_node_here_is_refused() {
     let refused = this(&["http://a/d", "http://b/d"], listening("[::]:9000")).unwrap_err();
-    assert!(refused.contains("none of the nodes is this one"), "{refused}");
-    assert!(refused.contains("no host of them leads to an address of this machine"), "{refused}");
+    assert!(refused.contains("none of the drive URLs refers to this node"), "{refused}");
+    assert!(
+        refused.contains("none of their hosts resolves to an address of this machine"),
+        "{refused}"
+    );
     let refused = this(&["http://a/d", "http://me/d"], listening("[::]:9100")).unwrap_err();
-    assert!(refused.contains("they listen at 9000, and --address has this one listen at 9100"));
+    assert!(refused.contains("this machine have port 9000, but --address has port 9100"));
     let refused = this(&["http://a/d{1...4}"], listening("[::]:9000")).unwrap_err();
-    assert!(refused.contains("none of the nodes is this one"), "{refused}");
+    assert!(refused.contains("none of the drive URLs refers to this node"), "{refused}");
 }
 
 #[test]
@@ -146,7 +149,10 @@ fn a_name_that_leads_nowhere_is_refused_on_a_machine_and_awaited_among_container
     let stale = among_containers(&["http://a/d", "http://b/d"]);
     assert!(matches!(stale, Ok(Verdict::Wait(_))), "an old address may still be known");
     let addresses = among_containers(&["http://10.0.0.97/d", "http://10.0.0.98/d"]).unwrap_err();
-    assert!(addresses.what.contains("none of the nodes"), "addresses do not change: {addresses}");
+    assert!(
+        addresses.what.contains("none of the drive URLs"),
+        "addresses do not change: {addresses}"
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Starts of a deployment that a pool is added to, or that lacks one. Every set has four drives.
+//! Tests bootstrap with an added or missing pool. Every set has four drives.
 
 use super::*;
 
