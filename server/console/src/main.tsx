@@ -9,7 +9,7 @@ import { Problem } from "./ui/parts";
 
 const frame = new Shared<ComponentType<{ session: Session }>>(() => null);
 
-const NoFrame = () => <Problem error={new Error("The console was not loaded. Reload the page.")} />;
+const NoFrame = () => <Problem error={new Error("The console failed to load. Reload the page.")} />;
 
 function App() {
   const [now, Frame] = [standing.use(), frame.use()];

@@ -74,7 +74,7 @@ test("a bucket is made by the keyboard alone, set up and removed", async () => {
   await tabTo(person.role("navigation", "Bucket").getByText("Settings"));
   await page.keyboard.press("Enter");
   await person.edit("Versioning");
-  await person.submit("Save", { "Keep earlier versions of objects": true });
+  await person.submit("Save", { "Enable versioning": true });
   assert.match(await node.get("/website?versioning"), /Enabled/);
   await person.edit("Quota");
   await person.submit("Save", { Limit: "1.5" });
@@ -86,14 +86,14 @@ test("a bucket is made by the keyboard alone, set up and removed", async () => {
   await person.submit("Save", { "Name 1": "team", "Value 1": "design" });
   assert.match(await node.get("/website?tagging"), /team.*design/);
   await person.edit("Public access block");
-  await person.submit("Save", { "Refuse public ACLs": true });
+  await person.submit("Save", { "Block public ACLs": true });
   assert.match(await node.get("/website?publicAccessBlock"), /<BlockPublicAcls>true/);
   await person.edit("Object ownership");
   await person.field("Rule").selectOption("BucketOwnerEnforced");
   await person.submit("Save");
   assert.match(await node.get("/website?ownershipControls"), /BucketOwnerEnforced/);
   await person.edit("Access policy");
-  await person.press("Anybody reads");
+  await person.press("Public read");
   await person.sees("The policy is valid");
   await person.submit("Save");
   await person.press("Add rule");
@@ -106,10 +106,10 @@ test("a bucket is made by the keyboard alone, set up and removed", async () => {
   await person.sees("Access: public · Versioning: enabled");
   await person.judge("bucket-settings");
   await person.press("Delete bucket");
-  await person.fill({ "Type its name to confirm": "website" });
+  await person.fill({ "Type the bucket name to confirm": "website" });
   await person.press("Delete");
   await person.role("alert").waitFor();
-  await person.submit("Delete", { "Delete all objects and versions in it too": true });
+  await person.submit("Delete", { "Also delete all objects and versions": true });
   assert.equal((await node.s3("HEAD", "/website")).status, 404);
 });
 
@@ -203,7 +203,10 @@ test("a zip that would lack an object fails", async () => {
   let failure;
   page.once("download", async (download) => (failure = await download.failure()));
   await person.press("Download as zip");
-  await until("it has failed", () => failure || person.front.getByText("is gone").count());
+  await until(
+    "it has failed",
+    () => failure || person.front.getByText("An object was deleted").count(),
+  );
 });
 
 test("a large upload is paused, survives the page, and sends only parts that lack or differ", async () => {

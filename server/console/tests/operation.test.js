@@ -59,16 +59,16 @@ test("a policy, a group and a user are made, take effect, and are removed", asyn
 
   const ada = await Person.at(browser, peer.console);
   await ada.signIn({ name: "ada", secret: "secret of ada" });
-  await ada.sees("Read only");
+  await ada.sees("Read-only");
   assert.deepEqual(await ada.role("navigation", "Main").getByRole("link").allTextContents(), [
     "Buckets",
     "Access keys",
   ]);
   await ada.press("Change your secret");
   await ada.submit("Save", {
-    "Present secret": "secret of ada",
+    "Current secret": "secret of ada",
     "New secret": "another secret",
-    "New secret again": "another secret",
+    "Confirm new secret": "another secret",
   });
   await signIn(node, { name: "ada", secret: "another secret" });
   await ada.follow("my-bucket");
@@ -90,7 +90,7 @@ test("an access key is made with a policy, keeps that when it is renamed, and is
   await person.submit("Create", {
     Name: "backup",
     Expires,
-    "Restrict it by a policy of its own": true,
+    "Restrict with a policy": true,
   });
   const [name, secret] = [
     await person.field("Access key").inputValue(),
@@ -139,7 +139,7 @@ test("a setting is changed, holds on the other node, and is reset", async () => 
 
 test("the trace tells of the other node, and of sign-ins without their secrets", async () => {
   await person.open("trace");
-  await person.fill({ "Admin calls too": true });
+  await person.fill({ "Include admin calls": true });
   await until("a sign-in is traced", async () => {
     await signIn(peer);
     return person.role("button", /ConsoleSignIn/).count();
@@ -149,7 +149,7 @@ test("the trace tells of the other node, and of sign-ins without their secrets",
   await person.press("Pause");
   await person.judge("trace");
   await person.press(/ConsoleSignIn/);
-  const whole = await person.role("group", "The whole trace").textContent();
+  const whole = await person.role("group", "Trace details").textContent();
   assert.match(whole, /"accessKey": "operator"/);
   assert.doesNotMatch(whole, /[0-9a-f]{64}|a secret of root/);
   await person.press("Close");
@@ -173,7 +173,7 @@ test("the overview has health, capacity and graphs", async () => {
   await person.judge("overview");
 });
 
-test("a repair is shown with its time left", async () => {
+test("healing is shown with its time left", async () => {
   // A real one is over before it is drawn: the answer is changed on its way.
   const json = JSON.parse(await node.get("/minio/admin/v3/info"));
   const heal_info = {
@@ -185,7 +185,7 @@ test("a repair is shown with its time left", async () => {
   Object.assign(json.servers[0].drives[1], { healing: true, heal_info });
   await page.route(/v3%2Finfo$/, (route) => route.fulfill({ json }));
   await person.open("drives");
-  await person.sees("25 % of 4 GiB repaired · 1 h 30 min left");
+  await person.sees("25 % of 4 GiB healed · 1 h 30 min left");
   await person.judge("drives");
   await page.unrouteAll();
 });
@@ -198,6 +198,6 @@ test("root signs in and sees what is wrong while half of the drives are gone", a
   await person.press("Menu");
   await person.follow("Nodes and drives");
   await person.sees("2 of 4 drives online");
-  await person.sees("Read only");
+  await person.sees("Read-only");
   await person.role("region", "Nodes").getByText("Offline").waitFor();
 });

@@ -35,8 +35,8 @@ function templates(bucket?: string): [string, string][] {
   const anybody = { AWS: ["*"] };
   return [
     ["Private", ""],
-    ["Anybody reads", policy(bucket, false, anybody)],
-    ["Anybody reads and writes", policy(bucket, true, anybody)],
+    ["Public read", policy(bucket, false, anybody)],
+    ["Public read and write", policy(bucket, true, anybody)],
   ];
 }
 
@@ -97,7 +97,7 @@ export function PolicyEditor({ bucket, initial }: { bucket?: string; initial?: s
       <div id={`${id}-verdict`} role="status">
         {fault === undefined && (
           <p class="note plain">
-            {isPrivate ? "No policy: only users whose own policies allow it get in." : "Checking…"}
+            {isPrivate ? "No policy: access depends on each user's own policies." : "Checking…"}
           </p>
         )}
         {fault === null && (

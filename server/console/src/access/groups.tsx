@@ -25,13 +25,15 @@ import {
 
 export function Groups() {
   const remove = (group: Group) =>
-    confirmDeletion(`group ${group.name}`, "Its members stay, and lose its policies.", () =>
-      removeGroup(group),
+    confirmDeletion(
+      `group ${group.name}`,
+      "Its members are not deleted, but lose the group's policies.",
+      () => removeGroup(group),
     );
   return (
     <Page
       title="Groups"
-      about="Members have the policies of their groups beside their own."
+      about="Members get their groups' policies in addition to their own."
       actions={
         may("AddUserToGroup") && (
           <Button kind="primary" icon={Plus} onClick={() => show(<GroupForm />)}>
@@ -46,7 +48,7 @@ export function Groups() {
         name={(group) => group.name}
         empty={
           <Empty icon={People} title="No groups yet">
-            A group gives the same rights to several users.
+            A group gives the same permissions to several users.
           </Empty>
         }
         columns={[
@@ -87,7 +89,7 @@ function GroupForm({ group }: { group?: Group }) {
   const save = async (values: Values) => {
     const name = group?.name ?? values.text("name").trim();
     if (!group && (await groupNames()).includes(name))
-      throw new Error("A group of this name exists already.");
+      throw new Error("A group with this name already exists.");
     const joining = without(values.list("members"), members);
     if (!group || joining.length > 0) await join(name, joining);
     await leave(name, without(members, values.list("members")));

@@ -37,20 +37,20 @@ export function Keys() {
     [user],
   );
   const edit = (key: Key) =>
-    attempt("The key cannot be read", async () => {
+    attempt("Could not load the access key", async () => {
       const { policy } = await tell<Key>("info-service-account", { accessKey: key.accessKey });
       show(<KeyForm before={{ ...key, policy: key.impliedPolicy ? undefined : policy }} />);
     });
   const remove = ({ accessKey }: Key) =>
     confirmDeletion(
       `access key ${accessKey}`,
-      "Programs that use it are refused from now on.",
+      "Applications that use this key lose access immediately.",
       () => admin("DELETE", "delete-service-account", { accessKey }),
     );
   return (
     <Page
       title={user ? `Access keys of ${user}` : "Access keys"}
-      about={`Keys for programs, with ${user ? "this user's" : "your"} rights or fewer.`}
+      about={`Service accounts for applications, with some or all of ${user ? "this user's" : "your"} permissions.`}
       actions={
         <Button kind="primary" icon={Plus} onClick={() => show(<KeyForm user={user} />)}>
           Create access key
@@ -63,7 +63,7 @@ export function Keys() {
         name={(key) => `${key.accessKey} ${key.name ?? ""}`}
         empty={
           <Empty icon={KeyRound} title="No access keys yet">
-            Give each program a key of its own, which can be ended by itself.
+            Give each application its own key, so that you can revoke it separately.
           </Empty>
         }
         columns={[
@@ -86,7 +86,7 @@ export function Keys() {
                 <Enabled is={key.accountStatus === "on"} />
               ),
           ],
-          ["Rights", (key) => (key.impliedPolicy ? "Inherited" : "Restricted"), "minor"],
+          ["Permissions", (key) => (key.impliedPolicy ? "Inherited" : "Restricted"), "minor"],
           ["Expires", (key) => (endOf(key) ? moment(endOf(key)) : "Never"), "minor"],
           actions<Key>((key) => (
             <>
@@ -149,23 +149,19 @@ function KeyForm({ user, before }: { user?: string; before?: Key }) {
           label="Name"
           name="name"
           defaultValue={before?.name}
-          hint="Optional; begins with a letter."
+          hint="Optional. Must begin with a letter."
         />
         <Field
           label="Expires"
           name="expires"
           type="datetime-local"
           defaultValue={expires}
-          hint="Within a year, or empty for never."
+          hint="At most one year from now. Leave empty for no expiry."
         />
       </div>
       <Field label="Description" name="description" defaultValue={before?.description} />
       {before && <Check label="Enabled" name="enabled" initial={before.accountStatus === "on"} />}
-      <Check
-        label="Restrict it by a policy of its own"
-        initial={isRestricted}
-        onChange={setRestricted}
-      />
+      <Check label="Restrict with a policy" initial={isRestricted} onChange={setRestricted} />
       {isRestricted && <PolicyEditor initial={before?.policy} />}
     </FormDialog>
   );
@@ -176,7 +172,7 @@ function Made({ accessKey, secretKey }: Credentials) {
     <Dialog title="Your new access key">
       <p class="note warn">
         <TriangleAlert />
-        Copy the secret key now. It is shown this once.
+        Copy the secret key now. It will not be shown again.
       </p>
       <Copyable label="Access key" value={accessKey} />
       <Copyable label="Secret key" value={secretKey} />

@@ -16,7 +16,7 @@ const ACTIONS_SHOWN = 4;
 
 function allowed(policy: Policy): string[] {
   const allowing = [policy.Statement ?? []].flat().filter((one) => one.Effect === "Allow");
-  const all = [...new Set(allowing.flatMap((one) => one.Action ?? "all but some"))];
+  const all = [...new Set(allowing.flatMap((one) => one.Action ?? "all, with exceptions"))];
   const more = all.splice(ACTIONS_SHOWN).length;
   return more > 0 ? [...all, `${more} more`] : all;
 }
@@ -25,7 +25,7 @@ export function Policies() {
   const remove = (name: string) =>
     confirmDeletion(
       `policy ${name}`,
-      "No user or group may have it any more. A built-in policy comes back as it was at first.",
+      "Detach the policy from all users and groups first. A built-in policy is reset to its default.",
       () => admin("DELETE", "remove-canned-policy", { name }),
     );
   return (
@@ -81,7 +81,7 @@ function PolicyForm(props: { name?: string; document?: string }) {
   const save = async (values: Values) => {
     const name = props.name ?? values.text("name").trim();
     if (!props.name && (await policyNames()).includes(name))
-      throw new Error("A policy of this name exists already.");
+      throw new Error("A policy with this name already exists.");
     await admin("PUT", "add-canned-policy", { name }, values.text("policy"));
   };
   return (

@@ -77,7 +77,7 @@ export function SignIn({ providers = [], url, error }: Standing) {
 export function OwnSecret({ name }: { name: string }) {
   const change = async (values: Values) => {
     const secret = values.text("secret");
-    if (secret !== values.text("again")) throw new Error("The two new secrets differ.");
+    if (secret !== values.text("again")) throw new Error("The new secrets do not match.");
     await signIn({ name, secret: values.text("present") });
     await admin("PUT", "add-user", { accessKey: name }, { secretKey: secret, status: "enabled" });
     await signIn({ name, secret });
@@ -85,7 +85,7 @@ export function OwnSecret({ name }: { name: string }) {
   return (
     <FormDialog title="Change your secret" done="Secret changed" onSubmit={change}>
       <Field
-        label="Present secret"
+        label="Current secret"
         name="present"
         type="password"
         autocomplete="current-password"
@@ -97,9 +97,9 @@ export function OwnSecret({ name }: { name: string }) {
         type="password"
         minLength={8}
         required
-        hint="Your other sessions and the links that you have shared end."
+        hint="This ends your other sessions and invalidates your shared links."
       />
-      <Field label="New secret again" name="again" type="password" required />
+      <Field label="Confirm new secret" name="again" type="password" required />
     </FormDialog>
   );
 }

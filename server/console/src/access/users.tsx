@@ -24,13 +24,13 @@ export function Users() {
   const remove = (name: string) =>
     confirmDeletion(
       `user ${name}`,
-      "Its access keys and sessions end with it. Its objects stay.",
+      "The user's access keys and sessions are revoked. No objects are deleted.",
       () => admin("DELETE", "remove-user", { accessKey: name }),
     );
   return (
     <Page
       title="Users"
-      about="People and programs that sign in with a secret of their own."
+      about="People and applications that sign in with their own credentials."
       actions={
         may("CreateUser") && (
           <Button kind="primary" icon={Plus} onClick={() => show(<UserForm />)}>
@@ -101,7 +101,7 @@ function UserForm({ user }: { user?: User }) {
     const status = values.has("enabled") ? "enabled" : "disabled";
     // The API would give that user another secret.
     if (!user && (await users()).some(({ name }) => name === accessKey))
-      throw new Error("A user of this name exists already.");
+      throw new Error("A user with this name already exists.");
     if (secretKey) await admin("PUT", "add-user", { accessKey }, { secretKey, status });
     else if (status !== user?.status) await admin("PUT", "set-user-status", { accessKey, status });
     await setPolicies(accessKey, false, policies, values.list("policies"));
@@ -121,7 +121,7 @@ function UserForm({ user }: { user?: User }) {
           name="name"
           minLength={3}
           required
-          hint="It is the user's access key too."
+          hint="The name is also the user's access key."
         />
       )}
       <Field
@@ -130,7 +130,7 @@ function UserForm({ user }: { user?: User }) {
         type="password"
         minLength={8}
         required={!user}
-        hint={user ? "Leave it empty to keep the present one." : "8 characters or more."}
+        hint={user ? "Leave empty to keep the current secret." : "8 characters or more."}
       />
       <Choices
         label="Policies"

@@ -58,8 +58,11 @@ export function refusal(status: number, body: string): Refusal {
     code = xml.text(error, "Code");
     message = xml.text(error, "Reason") || xml.text(error, "Message");
   }
-  const usual = { 403: "Your policies do not allow this.", 404: "It does not exist." }[status];
-  return new Refusal(status, code, message || usual || `The server has answered ${status}.`);
+  const usual = {
+    403: "Your policies do not allow this.",
+    404: "The requested item does not exist.",
+  }[status];
+  return new Refusal(status, code, message || usual || `The server returned status ${status}.`);
 }
 
 /** For `catch`: the refusal with this code stands for `value`. */

@@ -23,7 +23,7 @@ export const isBucketName = (name: string) =>
   /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/.test(name) && name !== "minio";
 
 export function target({ bucket, key, versionId }: Place, query: Query = {}): string {
-  if (!isBucketName(bucket)) throw new Error("No bucket can have this name.");
+  if (!isBucketName(bucket)) throw new Error("This bucket name is not valid.");
   // Browsers would resolve dot segments in a link.
   const segments = key === undefined ? [] : /(^|\/)\.\.?(\/|$)/.test(key) ? [key] : key.split("/");
   return `/${[bucket, ...segments].map(encodeURIComponent).join("/")}${queryText({ versionId, ...query })}`;

@@ -41,7 +41,9 @@ export async function signIn(
 ) {
   await call("POST", "session", {}, { body: JSON.stringify(shown) });
   localStorage.setItem("signed in", String(Date.now()));
-  await look(new Error("This browser has not kept the cookie of the session."));
+  await look(
+    new Error("The browser did not store the session cookie. Allow cookies for this site."),
+  );
 }
 
 export async function signInAt(name: string) {

@@ -41,7 +41,7 @@ function All() {
         name={(bucket) => bucket.name}
         empty={
           <Empty icon={Database} title="No buckets yet">
-            Objects are kept in buckets. Those that you may use appear here.
+            Buckets that you can access appear here.
           </Empty>
         }
         columns={[
@@ -98,7 +98,7 @@ function Create() {
         required
         hint="3 to 63 lower-case letters, digits, hyphens and dots."
       />
-      <Check label="Keep earlier versions of objects" name="versioning" />
+      <Check label="Enable versioning" name="versioning" />
     </FormDialog>
   );
 }

@@ -114,16 +114,16 @@ function Setting<T>(props: {
 const Versioning = ({ bucket }: Of) => (
   <Setting
     title="Versioning"
-    about="Keeps what is overwritten or deleted."
+    about="Keeps previous versions of overwritten and deleted objects."
     load={() => buckets.versioning(bucket)}
     view={(status) => (
       <Badge tone={status === "Enabled" ? "good" : "plain"}>{status || "Off"}</Badge>
     )}
     fields={(status) => (
       <>
-        <Check label="Keep earlier versions of objects" name="on" initial={status === "Enabled"} />
+        <Check label="Enable versioning" name="on" initial={status === "Enabled"} />
         <p class="muted">
-          Once on, it can be suspended. The versions that are there stay until they are deleted.
+          Once enabled, versioning can only be suspended. Existing versions remain until deleted.
         </p>
       </>
     )}
@@ -139,7 +139,7 @@ const QUOTA_UNITS = [2, 3, 4, 5].map((power): [string, number] => [UNITS[power],
 const Quota = ({ bucket }: Of) => (
   <Setting
     title="Quota"
-    about="Uploads beyond it are refused."
+    about="Uploads that exceed the quota are rejected."
     load={() => buckets.quota(bucket)}
     view={(size) => <Badge>{size ? bytes(size) : "No limit"}</Badge>}
     fields={(size) => {
@@ -179,16 +179,16 @@ export const Tags = ({ place }: { place: s3.Place }) => (
 );
 
 const BLOCKS: Record<string, string> = {
-  BlockPublicPolicy: "Refuse public policies",
+  BlockPublicPolicy: "Block public policies",
   RestrictPublicBuckets: "Ignore a public policy",
-  BlockPublicAcls: "Refuse public ACLs",
+  BlockPublicAcls: "Block public ACLs",
   IgnorePublicAcls: "Ignore public ACLs",
 };
 
 const Blocks = ({ bucket }: Of) => (
   <Setting
     title="Public access block"
-    about="Guards against opening the bucket by mistake."
+    about="Prevents making the bucket public by mistake."
     load={() => buckets.blocks(bucket)}
     view={(on) => <Badges of={on.map((name) => BLOCKS[name])} />}
     fields={(on) =>
@@ -205,7 +205,7 @@ const OWNERSHIPS = ["", "BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWr
 const Ownership = ({ bucket }: Of) => (
   <Setting
     title="Object ownership"
-    about="BucketOwnerEnforced refuses ACLs that name others."
+    about="BucketOwnerEnforced rejects ACLs that grant access to others."
     load={() => buckets.ownership(bucket)}
     view={(rule) => <Badge>{rule || "Not set"}</Badge>}
     fields={(rule) => (
@@ -223,15 +223,11 @@ const Ownership = ({ bucket }: Of) => (
 const Policy = ({ bucket }: Of) => (
   <Setting
     title="Access policy"
-    about="Who may use this bucket, anonymous visitors included."
+    about="Controls access to this bucket, including anonymous access."
     shape="wide"
     load={() => buckets.policy(bucket)}
     view={(policy) =>
-      policy ? (
-        <Code label="Policy of the bucket">{policy}</Code>
-      ) : (
-        <Badge tone="good">Private</Badge>
-      )
+      policy ? <Code label="Bucket policy">{policy}</Code> : <Badge tone="good">Private</Badge>
     }
     fields={(policy) => <PolicyEditor bucket={bucket} initial={policy} />}
     save={(values) => buckets.setPolicy(bucket, values.text("policy"))}
@@ -251,13 +247,13 @@ function Cors({ bucket }: Of) {
   const remove = (at: number) =>
     confirmDeletion(
       `CORS rule ${at + 1}`,
-      "Without any rule, the origins in the server's settings count.",
+      "If no rule remains, the server's allowed origins apply.",
       () => buckets.setCors(bucket, rules.toSpliced(at, 1)),
     );
   return (
     <Card
       title="CORS"
-      about="Which web pages may use this bucket. Without rules, the server's setting counts."
+      about="Which web pages may use this bucket. Without rules, the server's setting applies."
       actions={
         <Button icon={Plus} disabled={!load.data} onClick={() => edit(rules.length)}>
           Add rule
@@ -323,7 +319,7 @@ function CorsForm({
         {...named("AllowedOrigin")}
         required
         placeholder="https://app.example.com"
-        hint="Separated by commas; * stands for anything."
+        hint="Separate with commas. Use * as a wildcard."
       />
       <Choices
         label="Methods"
@@ -331,14 +327,9 @@ function CorsForm({
         options={["GET", "HEAD", "PUT", "POST", "DELETE"]}
         chosen={rule.AllowedMethod}
       />
-      <Field label="Headers that pages may send" {...named("AllowedHeader")} />
-      <Field label="Headers that pages may read" {...named("ExposeHeader")} />
-      <Field
-        label="Seconds for which browsers remember it"
-        {...named("MaxAgeSeconds")}
-        type="number"
-        min={0}
-      />
+      <Field label="Allowed headers" {...named("AllowedHeader")} />
+      <Field label="Exposed headers" {...named("ExposeHeader")} />
+      <Field label="Max age in seconds" {...named("MaxAgeSeconds")} type="number" min={0} />
     </FormDialog>
   );
 }
@@ -357,8 +348,8 @@ function Deletion({ bucket }: Of) {
       isDangerous
       onSubmit={remove}
     >
-      <Field label="Type its name to confirm" name="name" required />
-      <Check label="Delete all objects and versions in it too" name="force" />
+      <Field label="Type the bucket name to confirm" name="name" required />
+      <Check label="Also delete all objects and versions" name="force" />
     </FormDialog>
   );
 }

@@ -120,8 +120,8 @@ export function Browser(where: Where) {
               return <Empty icon={SearchX} title="Nothing on this page" />;
             if (filter)
               return (
-                <Empty icon={SearchX} title="No name begins like this">
-                  Upper and lower case count.
+                <Empty icon={SearchX} title="No objects match this prefix">
+                  Prefixes are case-sensitive.
                 </Empty>
               );
             return (

@@ -23,7 +23,7 @@ export function Details({ place, prefix, tab }: Of & { prefix: string; tab: stri
   const remove = () =>
     confirmDeletion(
       fileName(place.key),
-      "This cannot be undone unless the bucket keeps versions.",
+      "This cannot be undone unless versioning is enabled.",
       () => s3.remove(place).then(close),
     );
   return (
@@ -93,7 +93,7 @@ function Known({ place, head }: Of & { head: s3.Head }) {
           name="type"
           defaultValue={head.type}
           required
-          hint="Saving writes the object anew, as a new version where those are kept."
+          hint="Saving rewrites the object. With versioning enabled, this creates a new version."
         />
         <PairFields noun="entry" initial={head.metadata} pattern="[\w.\-]+" />
       </FormDialog>,
@@ -156,15 +156,15 @@ function Versions({ place, to }: Of & { to: (changes: Query) => string }) {
         done="Version restored"
         onSubmit={() => s3.restore({ ...place, versionId })}
       >
-        <p>A copy of the version of {exactMoment(modified)} becomes the current one.</p>
+        <p>A copy of the version from {exactMoment(modified)} becomes the current one.</p>
       </FormDialog>,
     );
   const remove = ({ versionId, kind }: s3.Entry) =>
     confirmDeletion(
       "this version",
       kind === "marker"
-        ? "Where the marker is the newest version, the object comes back."
-        : "It is gone for good.",
+        ? "If this delete marker is the latest version, deleting it restores the object."
+        : "The version is deleted permanently.",
       () => s3.remove({ ...place, versionId }),
     );
   return (
@@ -255,8 +255,8 @@ export function Share({ place }: Of) {
           <>
             <Copyable label="Link" value={url} />
             <p class="muted">
-              Anybody who has it can download this object until {moment(endsMs)}, for as long as you
-              may.
+              Anyone with this presigned URL can download the object until {moment(endsMs)}, as long
+              as you still have access to it.
             </p>
           </>
         )}

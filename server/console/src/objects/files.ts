@@ -59,7 +59,7 @@ export function useDrop(where: Where): boolean {
       for (const item of event.dataTransfer!.items) {
         const [entry, file] = [item.webkitGetAsEntry(), item.getAsFile()];
         if (entry?.isDirectory)
-          attempt(`${entry.name} was not read to its end`, () => addEntry(where, entry));
+          attempt(`${entry.name} could not be read completely`, () => addEntry(where, entry));
         else if (file) add(where, file.name, file);
       }
     });

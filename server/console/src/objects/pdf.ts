@@ -29,7 +29,7 @@ export async function openPdf(
   const range = new PDFDataRangeTransport(size, null);
   // The library would wait for ever after either.
   const failure = new Promise<never>((_, fail) => {
-    port.onerror = () => fail(new Error("The reader of PDF cannot be started."));
+    port.onerror = () => fail(new Error("The PDF viewer failed to start."));
     range.requestDataRange = (from, to) =>
       void read(from, to)
         .then((bytes) => range.onDataRange(from, new Uint8Array(bytes)))

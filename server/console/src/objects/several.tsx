@@ -15,7 +15,7 @@ const ARCHIVE_FORM_BYTES_MAX = 8 << 20;
 /** By a form, whose answer the browser writes to a file as it comes. */
 export async function download({ bucket, prefix }: Where, entries: s3.Entry[]) {
   const tooMany = new Error(
-    "These are too many objects for one zip. Choose fewer, or use mc mirror.",
+    "There are too many objects for one zip. Select fewer, or use mc mirror.",
   );
   const names: string[] = [];
   say("Preparing the zip…");
@@ -23,7 +23,7 @@ export async function download({ bucket, prefix }: Where, entries: s3.Entry[]) {
     names.push(...keys.filter((key) => !key.endsWith("/")).map((key) => key.slice(prefix.length)));
     if (names.length > ARCHIVE_KEYS_MAX) throw tooMany;
   }
-  if (names.length === 0) throw new Error("There are no objects in what is selected.");
+  if (names.length === 0) throw new Error("The selection contains no objects.");
   const wanted = JSON.stringify({ bucket, prefix, names });
   if (String(new URLSearchParams({ wanted })).length > ARCHIVE_FORM_BYTES_MAX) throw tooMany;
   const name =
@@ -45,7 +45,7 @@ function post(action: string, wanted: string): Promise<never> {
     frame.onload = () => {
       if (frame.contentDocument?.URL === "about:blank") return;
       frame.remove();
-      reject(new Error("One of the objects is gone or may not be read, or the node is busy."));
+      reject(new Error("An object was deleted, access to it was denied, or the node is busy."));
     };
   });
 }
@@ -83,7 +83,7 @@ export function Deletion({
       {entries.some((one) => one.kind === "folder") && (
         <p>Folders are deleted with everything in them.</p>
       )}
-      <p>This cannot be undone unless the bucket keeps versions.</p>
+      <p>This cannot be undone unless versioning is enabled.</p>
       {deleted > 0 && (
         <p class="muted" role="status">
           {count(deleted, "object")} deleted so far.

@@ -96,7 +96,7 @@ async function look(seconds: number) {
     const own = drives.filter((drive) => drive.pool_index === pool && drive.set_index === set);
     return {
       number,
-      title: `Set ${number} (pool ${pool + 1})`,
+      title: `Erasure set ${set + 1} (pool ${pool + 1})`,
       state: info.pools[pool][set].state,
       drives: own,
       online: own.filter(isOnline).length,
@@ -111,6 +111,6 @@ async function look(seconds: number) {
 export function health(sets: ErasureSet[]): [Tone, string] {
   const any = (state: string) => sets.some((set) => set.state === state);
   if (any("unavailable")) return ["bad", "Unavailable"];
-  if (any("read-only")) return ["bad", "Read only"];
+  if (any("read-only")) return ["bad", "Read-only"];
   return any("degraded") ? ["warn", "Degraded"] : ["good", "Healthy"];
 }

@@ -1,4 +1,4 @@
-// Nodes, and each set with its drives: their state, and how far repair and scrub are.
+// Nodes, and each set with its drives: their state, and the progress of healing and scrubbing.
 
 import { HardDrive, Server } from "lucide-preact";
 import { bytes, count, duration } from "../format";
@@ -8,7 +8,7 @@ import { type Cluster, type Drive, type ErasureSet, health, isOnline, useCluster
 
 export function Drives() {
   return (
-    <Page title="Nodes and drives" about="A drive that was replaced is repaired by itself.">
+    <Page title="Nodes and drives" about="Drive status and healing progress for each erasure set.">
       <Loaded load={useCluster()}>
         {({ info, sets, metric }) => (
           <>
@@ -43,7 +43,7 @@ export function Drives() {
                     "figure",
                   ],
                   [
-                    "Up for",
+                    "Uptime",
                     ({ uptime }) => (uptime === undefined ? "–" : duration(uptime)),
                     "figure minor",
                   ],
@@ -63,7 +63,9 @@ export function Drives() {
 
 function SetCard({ set, metric }: { set: ErasureSet; metric: Cluster["metric"] }) {
   const [tone, state] = health([set]);
-  const needs = set.writeQuorum ? ` · writes need ${set.writeQuorum}, reads ${set.readQuorum}` : "";
+  const needs = set.writeQuorum
+    ? ` · write quorum ${set.writeQuorum}, read quorum ${set.readQuorum}`
+    : "";
   return (
     <Card
       title={set.title}
@@ -107,19 +109,19 @@ function DriveTile({ drive, figure }: Of) {
         {!isOnline(drive) ? (
           <Badge tone="bad">{NOT_ONLINE[drive.condition] ?? "Offline"}</Badge>
         ) : drive.healing ? (
-          <Badge tone="warn">Repairing</Badge>
+          <Badge tone="warn">Healing</Badge>
         ) : (
           <Badge tone="good">Online</Badge>
         )}
       </div>
       {!isOnline(drive) ? (
-        <small>It serves no requests. The log says why.</small>
+        <small>This drive is not serving requests. See the log for the cause.</small>
       ) : drive.healing ? (
-        <Repair drive={drive} figure={figure} />
+        <Healing drive={drive} figure={figure} />
       ) : (
         <>
           <Bar
-            label={`In use of ${drive.endpoint}`}
+            label={`Space used on ${drive.endpoint}`}
             value={used}
             of={total}
             tone={used > 0.9 * total ? "bad" : undefined}
@@ -127,7 +129,7 @@ function DriveTile({ drive, figure }: Of) {
           <small>
             {bytes(used)} of {bytes(total)}
             {payload > 0 && ` · scrub at ${percent(scrubbed, payload)}`}
-            {wrong > 0 && ` · ${count(wrong, "bad shard")} found`}
+            {wrong > 0 && ` · ${count(wrong, "corrupt shard")} found`}
           </small>
         </>
       )}
@@ -135,17 +137,17 @@ function DriveTile({ drive, figure }: Of) {
   );
 }
 
-function Repair({ drive, figure }: Of) {
-  if (!drive.heal_info) return <small>The repair is beginning.</small>;
+function Healing({ drive, figure }: Of) {
+  if (!drive.heal_info) return <small>Healing is starting.</small>;
   const { bytes_done: done, objects_total_size: all, started, last_update } = drive.heal_info;
   const took = (Date.parse(last_update) - Date.parse(started)) / 1000;
   const left = figure("fill_left_seconds") ?? (took * (all - done)) / done;
   return (
     <>
-      <Bar label={`Repair of ${drive.endpoint}`} value={done} of={all} tone="warn" />
+      <Bar label={`Healing progress of ${drive.endpoint}`} value={done} of={all} tone="warn" />
       <small>
-        {percent(done, all)} of {bytes(all)} repaired ·{" "}
-        {left > 0 && isFinite(left) ? `${duration(left)} left` : "time left not known yet"}
+        {percent(done, all)} of {bytes(all)} healed ·{" "}
+        {left > 0 && isFinite(left) ? `${duration(left)} left` : "estimating time left"}
       </small>
     </>
   );

@@ -26,7 +26,7 @@ export function Graph({ title, about, times, lines, base, format }: GraphProps) 
   if (times.length < 2)
     return (
       <Card title={title} about={about}>
-        <p class="empty muted">The first samples are being taken.</p>
+        <p class="empty muted">Collecting the first samples.</p>
       </Card>
     );
   const [first, last] = [times[0], times.at(-1)!];

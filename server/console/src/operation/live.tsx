@@ -92,7 +92,7 @@ function Live<T extends { time: string }>(props: LiveProps<T>) {
           />
         ) : (
           <Empty icon={Activity} title="Nothing yet">
-            Lines appear here as they come.
+            New entries appear here as they arrive.
           </Empty>
         )}
       </div>
@@ -117,13 +117,13 @@ export function Trace() {
   const open = (one: Traced) =>
     show(
       <Dialog title={one.funcname} shape="drawer">
-        <Code label="The whole trace">{indented(one)}</Code>
+        <Code label="Trace details">{indented(one)}</Code>
       </Dialog>,
     );
   return (
     <Live<Traced>
       title="Trace"
-      about="Requests to all nodes, as they are answered."
+      about="Live requests on all nodes."
       call="trace"
       query={query}
       text={(one) =>
@@ -154,13 +154,16 @@ export function Trace() {
           ),
         ],
         ["Path", (one) => one.path, "main mono"],
-        ["By", (one) => one.custom?.accessKey ?? one.http.request.client, "minor"],
+        ["Caller", (one) => one.custom?.accessKey ?? one.http.request.client, "minor"],
         ["Bytes", (one) => bytes(one.bytes), "figure minor"],
-        ["Took", (one) => `${number(one.dur / 1e6)} ms`, "figure minor"],
+        ["Duration", (one) => `${number(one.dur / 1e6)} ms`, "figure minor"],
       ]}
     >
       <Check label="Errors only" onChange={(err) => setQuery({ ...query, err })} />
-      <Check label="Admin calls too" onChange={(internal) => setQuery({ ...query, internal })} />
+      <Check
+        label="Include admin calls"
+        onChange={(internal) => setQuery({ ...query, internal })}
+      />
     </Live>
   );
 }
@@ -183,7 +186,7 @@ export function Log() {
   return (
     <Live<Logged>
       title="Log"
-      about="What all nodes have logged lately."
+      about="Recent log entries from all nodes."
       call="log"
       query={{ limit: LINES_MAX }}
       replays

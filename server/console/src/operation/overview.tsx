@@ -30,7 +30,7 @@ export function Overview() {
             {cluster.samples ? (
               <Graphs samples={cluster.samples} />
             ) : (
-              <p class="note plain">Graphs need the right admin:Prometheus.</p>
+              <p class="note plain">Graphs require the admin:Prometheus permission.</p>
             )}
           </>
         )}
@@ -73,7 +73,7 @@ function Tiles({ info, drives, sets, metric }: Cluster) {
       <Tile title="Stored" value={isCounted ? bytes(info.usage.size) : "Unknown"}>
         {isCounted
           ? `${count(info.objects.count, "object")} in ${count(info.buckets.count, "bucket")}`
-          : "Too few drives answer"}
+          : "Too few drives are online"}
       </Tile>
       <Tile
         title={free === undefined ? "Free on drives" : "Free for objects"}

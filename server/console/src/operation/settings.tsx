@@ -71,7 +71,7 @@ function quoted(value: string): string {
   if (/^[^\s"']\S*$/.test(value)) return value;
   if (!value.includes('"')) return `"${value}"`;
   if (!value.includes("'")) return `'${value}'`;
-  throw new Error("A value with blanks cannot hold both kinds of quotes.");
+  throw new Error("A value with spaces cannot contain both single and double quotes.");
 }
 
 export const Settings = () => <Subsystems title="Settings" prefix="" />;
@@ -81,7 +81,7 @@ function Subsystems({ title, prefix }: { title: string; prefix: string }) {
   const { path, query } = route.use();
   const wanted = query.get("of") ?? "site";
   return (
-    <Page title={title} about="Changes hold on all nodes, without a restart.">
+    <Page title={title} about="Changes apply to all nodes without a restart.">
       <Loaded load={useLoad(() => subsystems(prefix))}>
         {(all) => {
           const help = all.find((one) => one.subSys === wanted) ?? all[0];
@@ -111,7 +111,7 @@ function Subsystem({ help }: { help: Help }) {
         isDangerous
         onSubmit={() => admin("DELETE", "del-config-kv", {}, name)}
       >
-        <p>All that was set here is forgotten, secrets included.</p>
+        <p>All stored values in this section are deleted, including secrets.</p>
       </FormDialog>,
     );
   return (
@@ -213,7 +213,11 @@ function SectionForm({ help, section }: { help: Help; section: Section }) {
             placeholder={isSecret && section.name ? "Unchanged" : undefined}
             defaultValue={fixed ?? section.values[key]}
             disabled={fixed !== undefined}
-            hint={fixed ? "Set in the environment, which wins." : sentence(description)}
+            hint={
+              fixed
+                ? "Set by an environment variable, which takes precedence."
+                : sentence(description)
+            }
           />
         );
       })}
