@@ -1,6 +1,6 @@
 # One node with four drives. In this directory: BASALT_ROOT_USER=… BASALT_ROOT_PASSWORD=… docker compose up --detach
 #
-# The four share one volume here. For redundancy mount a disk of user 65532 at each: /mnt/drive1:/data/drive1
+# The drives share one volume here. For redundancy, mount a separate disk owned by user 65532 at each path: /mnt/drive1:/data/drive1
 name: basalt
 
 services:

@@ -1,4 +1,4 @@
-# For `promtool test rules`. All is well for an hour, then the fault begins: each alert waits its time, and fires.
+# For `promtool test rules`. Each fault starts after a healthy hour, and its alert must fire only after the `for` period.
 rule_files: [alerts.yml]
 tests:
   - interval: 1m

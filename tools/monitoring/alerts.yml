@@ -1,4 +1,5 @@
-# Alerts for Prometheus, over /minio/v2/metrics/cluster of every node. One job is one deployment.
+# Prometheus alerts. Scrape /minio/v2/metrics/cluster on every node, with one job per deployment.
+# Summaries quote the `set` label, which counts from 0 across all pools. mc and the console count from 1 within each pool.
 groups:
   - name: basalt
     rules:
@@ -7,76 +8,76 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Erasure set {{ $labels.set }} is read-only or unavailable. Bring its drives back: see docs/runbooks/read-only-set.md."
+          summary: "The erasure set with label set={{ $labels.set }} is read-only or unavailable. Bring its drives back online: see docs/runbooks/read-only-set.md."
       - alert: BasaltSetDegraded
         expr: min by (job, pool, set) (basalt_erasure_set_state{state="healthy"}) == 0 unless min by (job, pool, set) (minio_cluster_health_erasure_set_status) == 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "Erasure set {{ $labels.set }} has been degraded for 30 minutes. Look for drives that are not online, and for unrecoverable objects: see docs/runbooks."
+          summary: "The erasure set with label set={{ $labels.set }} has been degraded for 30 minutes. Look for drives that are not online, and for unrecoverable objects: see docs/runbooks."
       - alert: BasaltSetAtQuorum
         expr: min by (job, pool, set) (minio_cluster_health_erasure_set_online_drives - minio_cluster_health_erasure_set_write_quorum) == 0 and on (job) minio_cluster_drive_offline_total > 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "Erasure set {{ $labels.set }} loses its write quorum if one more drive fails. Stop no node now."
+          summary: "The erasure set with label set={{ $labels.set }} loses its write quorum if one more drive fails. Do not stop any node."
       - alert: BasaltNodeNotScraped
         expr: up == 0 and on (job, instance) last_over_time(minio_cluster_health_status[1d])
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} gives no metrics. Check that it runs, and that the token has not expired."
+          summary: "{{ $labels.instance }} cannot be scraped. Check that the node is running and that the token has not expired."
       - alert: BasaltNodeOffline
         expr: max by (job) (minio_cluster_nodes_offline_total) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Some nodes do not reach each other; mc admin info names them."
+          summary: "Some nodes are offline or unreachable. Run mc admin info to see which."
       - alert: BasaltDriveOffline
         expr: max by (server) (minio_node_drive_offline_total) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Drives of {{ $labels.server }} are offline or damaged. Its log says why."
+          summary: "Drives on {{ $labels.server }} are offline or damaged. See that node's log for the cause."
       - alert: BasaltWrongShards
         expr: max by (server, drive) (basalt_drive_wrong_shards) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Drive {{ $labels.drive }} of {{ $labels.server }} gave back wrong bytes. They are rebuilt; replace it if that goes on."
+          summary: "Drive {{ $labels.drive }} on {{ $labels.server }} returned corrupt shards. They are healed automatically; replace the drive if this continues."
       - alert: BasaltRepairBehind
         expr: max by (server, drive) (basalt_unsettled_records) > 1000
         for: 60m
         labels: { severity: warning }
         annotations:
-          summary: "Drive {{ $labels.drive }} of {{ $labels.server }} has had many keys without full redundancy for an hour. Look for drives that are full or away."
+          summary: "Drive {{ $labels.drive }} on {{ $labels.server }} has had over 1000 keys pending heal for an hour. Look for full or offline drives."
       - alert: BasaltFillingStalled
         expr: max by (server, drive) (delta(basalt_drive_fill_missing_bytes[5m])) >= 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "Drive {{ $labels.drive }} of {{ $labels.server }} is new, and does not get fuller. Look for other drives of its set that are away."
+          summary: "Drive {{ $labels.drive }} on {{ $labels.server }} is healing but makes no progress. Look for offline drives in its erasure set."
       - alert: BasaltDriveNearlyFull
         expr: min by (server, drive) (minio_node_drive_free_bytes / minio_node_drive_total_bytes) < 0.1
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Drive {{ $labels.drive }} of {{ $labels.server }} has less than a tenth free. Delete objects, or add a pool."
+          summary: "Drive {{ $labels.drive }} on {{ $labels.server }} has less than 10% free space. Delete objects, or add a pool."
       - alert: BasaltReadsHedged
         expr: sum by (server) (rate(basalt_read_windows_rebuilt_total{cause="slow"}[5m])) / sum by (server) (rate(basalt_read_windows_total[5m])) > 0.1
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.server }} rebuilds many reads because a drive is slow. Compare minio_node_drive_latency_us of all drives."
+          summary: "{{ $labels.server }} reconstructs over 10% of reads from parity because a drive is slow. Compare minio_node_drive_latency_us of all drives."
       - alert: BasaltRequestsFail
         expr: sum by (server) (rate(minio_s3_requests_5xx_errors_total[5m])) / sum by (server) (rate(minio_s3_requests_total[5m])) > 0.01
         for: 10m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.server }} fails more than one request in a hundred; mc admin trace --errors shows them."
+          summary: "{{ $labels.server }} returns 5xx for over 1% of requests. Run mc admin trace --errors to see them."
       - alert: BasaltAuditsWait
         expr: max by (server, target_name) (minio_audit_target_queue_length) > 10000
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Audits of {{ $labels.server }} pile up for {{ $labels.target_name }}. Those beyond its queue_size are lost."
+          summary: "{{ $labels.server }} has over 10000 audit entries queued for {{ $labels.target_name }}. Check that target: entries beyond its queue_size are dropped."

@@ -1,4 +1,4 @@
-# Packs the files that `cargo xtask package` has laid out, as they are, and the same way each time.
+# Packages the files staged by `cargo xtask package`, unmodified and reproducibly.
 %global __os_install_post %{nil}
 %global debug_package %{nil}
 %global _build_id_links none
@@ -18,11 +18,11 @@ Recommends: ca-certificates
 Provides: user(basalt) group(basalt)
 
 %description
-One program without external services, for one node or several. It takes
+A single binary for one or more nodes, with no external services. It supports
 MinIO's command line, environment file and clients.
 
-Report faults at the site that hosts its repository, and vulnerabilities by
-the private reporting of that site: /usr/share/doc/basalt/SECURITY.md
+Report bugs on the site that hosts the repository. Report vulnerabilities
+privately on that site; see /usr/share/doc/basalt/SECURITY.md
 
 %install
 cp -a "%{basalt_tree}/." "%{buildroot}"
@@ -36,10 +36,10 @@ getent passwd basalt >/dev/null ||
   useradd --system --gid basalt --home-dir /var/lib/basalt --shell /sbin/nologin basalt
 
 %post
-# Not among the files, whose owners rpm sets anew at every upgrade.
+# These directories are not in the file list, because rpm would reset their owners at every upgrade.
 [ -d /var/lib/basalt ] || install -d -o basalt -g basalt -m 750 /var/lib/basalt
 [ -d /etc/basalt/certs ] || install -d -g basalt -m 750 /etc/basalt/certs
-# Starts nothing: a first start fixes the drives, and nodes are upgraded one at a time.
+# Do not start the service: the first start makes the drive layout permanent, and nodes are upgraded one at a time.
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
 fi

@@ -1,4 +1,4 @@
-# Where you have pushed what tools/container/Containerfile builds, with its tag.
+# Name and tag of the image that you built from tools/container/Containerfile and pushed.
 image: ""
 imagePullSecrets: []
 
@@ -9,7 +9,7 @@ existingSecret: ""
 nodes: 4
 drivesPerNode: 1
 
-# Of each drive. The class should give local disks with XFS or ext4.
+# The volume of each drive. The storage class should provide local disks with XFS or ext4.
 storage:
   size: 100Gi
   className: ""
@@ -20,20 +20,20 @@ storage:
 seccompProfile:
   type: Unconfined
 
-# For HTTPS, a Secret with tls.crt, tls.key and ca.crt, as cert-manager makes it. The certificate also has to name
+# For HTTPS, a Secret with tls.crt, tls.key and ca.crt, as cert-manager creates it. The certificate must also cover
 # *.RELEASE-nodes.NAMESPACE.svc.CLUSTER_DOMAIN.
 tlsSecret: ""
 clusterDomain: cluster.local
 
-# Variables of docs/reference/settings.md, as BASALT_SITE_REGION: eu-west-1
+# Environment variables (docs/reference/settings.md), for example BASALT_SITE_REGION: eu-west-1
 environment: {}
 
-# A node takes half of its limit, unless BASALT_MEMORY says otherwise.
+# A node uses half of its memory limit unless BASALT_MEMORY is set.
 resources:
   requests: {cpu: 1, memory: 4Gi}
   limits: {memory: 4Gi}
 
-# false lets nodes share a machine, for a trial.
+# Set to false to let nodes share a machine, for testing.
 oneNodePerMachine: true
 nodeSelector: {}
 tolerations: []

@@ -7,7 +7,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ if .Values.tlsSecret }}https{{ else }}http{{ end }}
 {{- end }}
 
-{{/* All drives as one argument, and so one pool. */}}
+{{/* All drives in one argument, so that they form one pool. */}}
 {{- define "basalt.drives" -}}
 {{- if gt (int .Values.nodes) 1 -}}
 {{ include "basalt.scheme" . }}://{{ .Release.Name }}-{{ printf "{0...%d}" (sub .Values.nodes 1) -}}

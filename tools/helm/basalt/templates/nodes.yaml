@@ -1,6 +1,6 @@
-{{- $secret := required "existingSecret has to name a Secret with rootUser and rootPassword" .Values.existingSecret }}
+{{- $secret := required "existingSecret must name a Secret with rootUser and rootPassword" .Values.existingSecret }}
 {{- if and (eq .Values.seccompProfile.type "Localhost") (not .Values.seccompProfile.localhostProfile) }}
-{{- fail "seccompProfile.localhostProfile has to name the profile below /var/lib/kubelet/seccomp, such as basalt.json" }}
+{{- fail "seccompProfile.localhostProfile must name a profile in /var/lib/kubelet/seccomp, such as basalt.json" }}
 {{- end }}
 {{- $drives := until (int .Values.drivesPerNode) }}
 apiVersion: apps/v1
@@ -21,7 +21,7 @@ spec:
       labels: {{- include "basalt.labels" . | nindent 8 }}
     spec:
       automountServiceAccountToken: false
-      # They would be variables that begin with BASALT_.
+      # Service links would add environment variables that begin with BASALT_.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 120
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
@@ -42,7 +42,7 @@ spec:
         seccompProfile: {{ toJson .Values.seccompProfile }}
       containers:
         - name: basalt
-          image: {{ required "image has to name the image that you have built" .Values.image | quote }}
+          image: {{ required "image must name the image that you have built" .Values.image | quote }}
           args:
             - server
             - --console-address=:9001
@@ -63,7 +63,7 @@ spec:
           ports:
             - {name: s3, containerPort: 9000}
             - {name: console, containerPort: 9001}
-          # No probe of liveness: a node that waits for its peers answers 503, and a restart would not bring them.
+          # No liveness probe: a node returns 503 while it waits for its peers, and restarting it would not help.
           readinessProbe:
             httpGet: {path: /minio/health/ready, port: s3, scheme: {{ include "basalt.scheme" . | upper }}}
             periodSeconds: 5

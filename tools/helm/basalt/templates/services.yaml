@@ -9,7 +9,7 @@ spec:
     - {name: s3, port: 9000}
     - {name: console, port: 9001}
 ---
-# The names by which nodes find each other, before any is ready.
+# DNS names that let the nodes find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
