@@ -1,8 +1,8 @@
-//! The lifecycle rules of a bucket, and what they make due. Nothing here waits or reads a clock: `object::expiry` walks
-//! and removes, `s3::lifecycle` has the documents of clients.
+//! A bucket's lifecycle rules and their evaluation. This module does no I/O and reads no clock: the
+//! lifecycle pass applies the results, and the S3 layer parses the XML.
 //!
-//! Rules are stored as JSON by the names of these fields. One with a field that is not known here is not understood:
-//! that field may be what narrows it.
+//! Rules are stored as JSON under these field names. A rule with an unknown field is rejected,
+//! because that field may narrow its scope.
 
 mod succession;
 mod transition;
@@ -34,7 +34,7 @@ pub struct Rule {
     pub noncurrent_transition: Option<NoncurrentTransition>,
 }
 
-/// All of it has to hold.
+/// Selects the objects that a rule applies to. All conditions must match.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Filter {
@@ -79,7 +79,7 @@ pub enum Expiration {
     LoneMarker(bool),
 }
 
-/// A version that is not current goes when both hold. One of them at least is above zero.
+/// Expires a noncurrent version when both conditions hold. At least one is above zero.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Noncurrent {
@@ -112,7 +112,7 @@ impl Filter {
 }
 
 impl Rule {
-    /// Those that it sends versions to.
+    /// The tiers that the rule transitions versions to.
     pub fn tiers(&self) -> impl Iterator<Item = &str> {
         let current = self.transition.iter().map(|transition| transition.tier.as_str());
         current.chain(self.noncurrent_transition.iter().map(|transition| transition.tier.as_str()))
@@ -165,7 +165,7 @@ impl Rules {
         rules.filter_map(|rule| rule.upload_days).any(|days| after_days(begun_ms, days) <= now_ms)
     }
 
-    /// Under which versions may be due: in order, and none within another.
+    /// The prefixes under which versions may be due, sorted and without overlap.
     pub fn prefixes(&self) -> Vec<&str> {
         let rules = self.enabled().filter(|rule| {
             rule.expiration.is_some()

@@ -1,7 +1,7 @@
-//! Objects over drives: what a client can do to buckets and keys, without a word of HTTP.
+//! The object layer: bucket and object operations on erasure sets, independent of HTTP.
 //!
-//! Everything here runs on one core and is generic over the seams, so that the simulator runs the
-//! very code that serves.
+//! The code runs on one core and is generic over the runtime and the mailbox, so the simulator runs
+//! the production code.
 
 pub mod api;
 pub(crate) mod bucket;

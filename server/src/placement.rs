@@ -1,8 +1,8 @@
-//! Where a key lives: key -> partition -> set -> first drive. Stated for other implementations in
+//! Key placement: key -> partition -> erasure set -> first drive. Specified in
 //! `docs/internals/placement.md`.
 //!
-//! Invariant: these functions never change. Every object of every deployment is found by them, so
-//! the golden vectors below hold for ever; another placement is another function beside these.
+//! Invariant: these functions and the golden vectors below never change, because every stored
+//! object is located through them. A different placement needs a new function.
 
 pub mod assignment;
 

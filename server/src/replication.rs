@@ -1,6 +1,7 @@
-//! What the replication rules of a bucket say: which of its targets are owed what. Nothing here waits.
+//! A bucket's replication rules, which determine the changes that each target receives. This module
+//! does no I/O.
 //!
-//! Invariant: for each target, the enabled rule of the highest priority whose filter holds decides alone.
+//! Invariant: for each target, only the matching enabled rule with the highest priority applies.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::object::Tags;
 
-/// What the ARN of a target begins with; its region, a UUID and its bucket follow.
+/// The prefix of a target's ARN. The region, a UUID and the bucket follow.
 pub const ARN_PREFIX: &str = "arn:minio:replication:";
-/// What the id of a rule for a site begins with; its deployment follows.
+/// The prefix of a site rule's id. The site's deployment id follows.
 pub const SITE_RULE_PREFIX: &str = "site-repl-";
 
-/// Tells the targets of one bucket apart: the first eight digits of the UUID in the ARN.
+/// Identifies a target within a bucket: the first eight digits of the UUID in its ARN.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct TargetId(u32);
 
@@ -66,7 +67,7 @@ pub struct Rule {
     pub hands_on_before_ms: Option<u64>,
 }
 
-/// What may have to be sent.
+/// A kind of change that may need replication.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum News {
     /// A new version, or other tags or protection of one.
@@ -105,18 +106,18 @@ impl Rule {
 }
 
 impl Rules {
-    /// All that a rule names, be it disabled.
+    /// All targets that the rules name, including disabled rules.
     pub fn targets(&self) -> Targets {
         self.0.iter().map(|rule| rule.target).collect()
     }
 
-    /// Those that are other sites.
+    /// The targets that are other sites.
     pub fn sites(&self) -> Targets {
         let of_sites = self.0.iter().filter(|rule| rule.is_for_site() && rule.sends_removals);
         of_sites.map(|rule| rule.target).collect()
     }
 
-    /// Without `tags` only prefixes are asked about.
+    /// Finds the rule that applies. Without `tags`, only prefixes are matched.
     pub fn deciding(&self, target: TargetId, key: &[u8], tags: Option<&Tags>) -> Option<&Rule> {
         let holding = self.0.iter().filter(|rule| rule.target == target && rule.holds(key, tags));
         holding.max_by_key(|rule| rule.priority)
@@ -129,7 +130,7 @@ impl Rules {
         self.targets().into_iter().filter(is_owed).collect()
     }
 
-    /// Whether what is owed to the target waits, because all of its rules are disabled.
+    /// Whether replication to the target is paused because all of its rules are disabled.
     pub fn is_paused(&self, target: TargetId) -> bool {
         !self.0.iter().any(|rule| rule.target == target && rule.is_enabled)
     }

@@ -1,5 +1,6 @@
-//! The keys that no drive has, with which the deployment's own keys are wrapped at rest: one that is derived from the root
-//! credentials, or the operator's master key (`MINIO_KMS_SECRET_KEY`), and those that were used before a change.
+//! The keys that wrap the deployment's own keys at rest and are never stored on a drive: a key
+//! derived from the root credentials, the operator's master key (`MINIO_KMS_SECRET_KEY`), and their
+//! predecessors after a rotation.
 
 use std::fmt;
 
@@ -10,7 +11,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 
 pub const KEY_BYTES: usize = 32;
 
-/// The first is used for what is written; others may open what former starts left.
+/// The first key wraps new values. The others unwrap values written before a rotation.
 #[derive(Clone)]
 pub struct WrappingKeys {
     keys: Vec<[u8; KEY_BYTES]>,
@@ -33,7 +34,7 @@ impl WrappingKeys {
         Self { encrypts_all, ..self }
     }
 
-    /// Its name, where the operator has one.
+    /// The name of the master key, if one is configured.
     pub fn master_key(&self) -> Option<&str> {
         self.name.as_deref()
     }
@@ -42,7 +43,8 @@ impl WrappingKeys {
         self.encrypts_all
     }
 
-    /// The one that is derived from the present root credentials: it stands first, or behind the master key.
+    /// The key derived from the current root credentials. It is first in the list, or follows the
+    /// master key.
     pub(crate) fn of_root(&self) -> Option<&[u8; KEY_BYTES]> {
         self.keys.get(usize::from(self.name.is_some()))
     }
@@ -52,17 +54,18 @@ impl WrappingKeys {
         self.keys.contains(key)
     }
 
-    /// One that is derived from the root user's credentials, slowly: drives that were stolen tell nothing of them.
+    /// Derives a key from the root credentials with a slow KDF, so that stolen drives do not reveal
+    /// them.
     pub fn derive(access_key: &str, secret_key: &str) -> [u8; KEY_BYTES] {
         crate::cluster::slow_key("basalt identity key", access_key, secret_key)
     }
 
-    /// `context` says what the key is for: it is good for nothing else.
+    /// Wraps a key and binds it to `context`, which names its purpose.
     pub(crate) fn wrap(&self, context: &str, key: &[u8; KEY_BYTES]) -> String {
         seal(&cipher(&self.keys[0]), context, key)
     }
 
-    /// A key, and whether it took a former one to open it.
+    /// Returns the unwrapped key, and whether a previous wrapping key was needed.
     pub(crate) fn unwrap(&self, context: &str, wrapped: &str) -> Option<([u8; KEY_BYTES], bool)> {
         self.keys.iter().enumerate().find_map(|(by, wrapping)| {
             let key = open(&cipher(wrapping), context, wrapped)?;
@@ -81,14 +84,15 @@ pub(crate) fn cipher(key: &[u8; KEY_BYTES]) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("it is as long as it has to be"))
 }
 
-/// From the machine, not from the seam: nothing that happens depends on it, and a seed must not tell it.
+/// Random bytes from the kernel rather than the runtime: control flow does not depend on them, and
+/// a seed must not reveal them.
 pub(crate) fn random<const BYTES: usize>() -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
     rand::fill(&mut bytes).expect("the kernel has random numbers");
     bytes
 }
 
-/// In base64: nonce, ciphertext and tag.
+/// Encrypts to base64 of nonce, ciphertext and tag.
 pub(crate) fn seal(key: &LessSafeKey, context: &str, plain: &[u8]) -> String {
     let nonce = random::<NONCE_LEN>();
     let mut sealed = plain.to_vec();

@@ -1,8 +1,8 @@
-//! What is due among versions as a listing tells them: key by key, the newest first. It takes the same memory however
-//! many a key has.
+//! Evaluates lifecycle rules over a version listing (key by key, newest first) in constant memory.
 //!
-//! Invariants: nothing is due of a key whose current version was not seen, or is lost. The current one comes last, and
-//! goes for good only when it is the last: no older version becomes current by a rule.
+//! Invariants: no version is due if its key's current version was not listed or is lost. The
+//! current version is handled last, and is permanently deleted only when no other remains, so a
+//! rule never makes an older version current.
 
 use basalt_engine::units::OperationId;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ pub struct Seen {
     pub is_on_tier: bool,
 }
 
-/// A version that is to go, if it still has that record and that standing.
+/// A version to expire, provided that its record and position have not changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Due {
     pub key: Bytes,
@@ -37,7 +37,7 @@ pub struct Due {
     pub standing: Standing,
 }
 
-/// Where a version stands among those of its key.
+/// A version's position among the versions of its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
     /// It is deleted as by a request that names no version. In every other standing it is removed for good.
@@ -69,7 +69,7 @@ struct OpenKey {
     behind: Standing,
 }
 
-/// Of a current version. Where rules differ, the later of these wins.
+/// The action on a current version. If rules conflict, the later variant wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fate {
     Stays,
@@ -79,7 +79,8 @@ enum Fate {
 }
 
 impl Succession {
-    /// Takes the next version, and answers what is known to be due with that: it, or the current one of the key before.
+    /// Evaluates the next version. Returns a version now known to be due: this one, or the previous
+    /// key's current version.
     pub fn see(&mut self, rules: &Rules, seen: Seen, now_ms: u64) -> Option<Due> {
         let rules =
             || rules.enabled().filter(|rule| rule.filter.holds(&seen.key, seen.size, &seen.tags));
@@ -130,7 +131,7 @@ impl Succession {
         standing.map(|standing| seen.due(standing))
     }
 
-    /// Those of all that were seen since the last call.
+    /// Returns the transitions found since the last call.
     pub fn take_leaving(&mut self) -> Vec<Leaving> {
         std::mem::take(&mut self.leaving)
     }

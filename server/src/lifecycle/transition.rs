@@ -1,4 +1,4 @@
-//! When a version is to go to a tier.
+//! Lifecycle transition rules: when a version moves to a tier.
 
 use basalt_engine::units::OperationId;
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::after_days;
 use crate::object::VersionName;
 
-/// Of a current version.
+/// A transition rule for current versions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Transition {
@@ -23,7 +23,7 @@ pub enum When {
     DateMs(u64),
 }
 
-/// A version that is not current goes to the tier when both hold.
+/// Transitions a noncurrent version when both conditions hold.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NoncurrentTransition {
@@ -34,7 +34,7 @@ pub struct NoncurrentTransition {
     pub tier: String,
 }
 
-/// A version that is to go to a tier, if it still has that record.
+/// A version to transition, provided that its record has not changed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leaving {
     pub key: Bytes,

@@ -1,4 +1,4 @@
-//! The words of the object layer: what callers pass in and get back.
+//! Parameter and result types of the object layer.
 
 use std::future::Future;
 
@@ -37,7 +37,7 @@ pub trait Source {
     fn finish(&mut self, sums: &Sums) -> std::result::Result<Vec<Checksum>, SourceError>;
 }
 
-/// What is computed of every body, whoever asks.
+/// The digests that are computed for every body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sums {
     pub md5: [u8; 16],
@@ -51,12 +51,12 @@ impl Sums {
         Self { md5: Md5::digest(bytes).into(), crc64: crc64(bytes), sha256: None }
     }
 
-    /// Whether a checksum is always among them.
+    /// Whether this checksum is always computed.
     pub fn have(algorithm: Algorithm) -> bool {
         matches!(algorithm, Algorithm::Md5 | Algorithm::Crc64Nvme)
     }
 
-    /// The value of a checksum that is among them.
+    /// The value of a checksum that is always computed.
     pub fn value(&self, algorithm: Algorithm) -> Option<Vec<u8>> {
         match algorithm {
             Algorithm::Md5 => Some(self.md5.to_vec()),
@@ -97,7 +97,7 @@ impl Algorithm {
         Self::XxHash3,
         Self::XxHash64,
     ];
-    /// What an object gets whose writer states no checksum.
+    /// The algorithm used when the client specifies no checksum.
     pub const DEFAULT: Self = Self::Crc64Nvme;
 
     /// As S3 writes it: `CRC32C`.
@@ -158,7 +158,7 @@ impl StorageClass {
     }
 }
 
-/// What must hold of the key's current object for a write to happen.
+/// A write's precondition on the key's current object.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Condition {
     #[default]
@@ -224,7 +224,7 @@ impl Bucket {
         Quota { bucket: self.incarnation, bytes_max: self.quota_bytes }
     }
 
-    /// What a write of this key goes by.
+    /// The versioning state that applies to a write of this key.
     pub fn versioning_of(&self, key: &[u8]) -> Versioning {
         match self.versioning {
             Versioning::Enabled if self.exempt.holds(key) => Versioning::Suspended,
@@ -246,7 +246,7 @@ pub enum Versioning {
     Suspended = 2,
 }
 
-/// What a DELETE names.
+/// The target of a DELETE.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Deletion {
     pub key: Bytes,
@@ -258,7 +258,7 @@ pub struct Deletion {
 }
 
 impl Deletion {
-    /// The deletion of whatever is current.
+    /// A deletion of the current version.
     pub fn of(key: Bytes) -> Self {
         Self { key, version: None, condition: Condition::None, may_govern: false }
     }
@@ -304,7 +304,7 @@ pub struct ObjectInfo {
     pub tier: Option<String>,
 }
 
-/// A part of an object that was uploaded in parts.
+/// A part of a multipart object.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObjectPart {
     pub number: u32,
@@ -361,7 +361,7 @@ pub struct ListVersions {
     pub limit: u32,
 }
 
-/// Where a listing of versions goes on.
+/// The position from which a version listing continues.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum VersionsFrom {
     /// Behind every version of this key.
@@ -432,11 +432,11 @@ pub struct UploadChecksum {
 }
 
 impl UploadChecksum {
-    /// Of an upload that was begun without saying any.
+    /// Applies to an upload created without a checksum algorithm.
     pub const DEFAULT: Self = Self { algorithm: Algorithm::DEFAULT, composite: false };
 }
 
-/// What an upload is begun with: the attributes of the object to be.
+/// The attributes of the future object, given when a multipart upload is created.
 #[derive(Clone, Debug, Default)]
 pub struct NewUpload {
     pub class: StorageClass,
@@ -448,7 +448,7 @@ pub struct NewUpload {
     pub original: Option<GivenId>,
 }
 
-/// What a completion states of the whole object; what does not hold fails it.
+/// The values that a completion request states for the whole object. A mismatch fails the request.
 #[derive(Clone, Debug, Default)]
 pub struct Claims {
     pub checksums: Vec<Checksum>,
@@ -478,7 +478,7 @@ pub struct ListUploads {
     pub limit: u32,
 }
 
-/// Where a listing of uploads goes on.
+/// The position from which an upload listing continues.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum UploadsFrom {
     /// Behind every upload to this key.

@@ -1,11 +1,14 @@
-//! Buckets: registers in the system keyspace of set 0.
+//! Bucket creation, lookup and deletion. Each bucket is a register in the system keyspace of the
+//! first erasure set.
 //!
-//! A bucket of a name has a fresh incarnation each time it is made; objects carry the incarnation in
-//! their keys, so a late PUT to a deleted bucket cannot land in its successor. Deletion: decide
-//! "closing"; have at least R drives of every set refuse new values of the incarnation; look for live
-//! keys; then decide deleted, or open again. Whoever meets a bucket that is closing and whose closer
-//! has gone finishes it, and whoever meets a drive that refuses an open bucket has it opened there.
-//! Only one at a time closes or opens a bucket: the one whose record stands in the register.
+//! A bucket gets a new incarnation each time it is created. Object keys include the incarnation, so
+//! a late PUT to a deleted bucket cannot land in its successor.
+//!
+//! Deletion decides the state "closing", makes at least R drives of every set reject new values for
+//! the incarnation, looks for live keys, and then decides "deleted" or reopens the bucket. A
+//! request that finds an abandoned deletion finishes it. A request that finds a drive rejecting an
+//! open bucket reopens the bucket on that drive. Only the operation whose record is in the register
+//! may close or open the bucket.
 
 pub(super) mod closed;
 pub(super) mod confirmed;
@@ -51,7 +54,7 @@ const UNFINISHED_MAX: usize = 10_000;
 /// Times that a change begins anew because another came in between.
 const ATTEMPTS: u32 = 16;
 
-/// When this core first met what others had begun with a bucket and not finished.
+/// When this core first saw each unfinished bucket operation of another caller.
 #[derive(Default)]
 pub(super) struct Unfinished(BTreeMap<Incarnation, (OperationId, Moment)>);
 
@@ -92,8 +95,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         bucket.ok_or(Error::NoSuchBucket)
     }
 
-    /// Has a bucket keep versions, but for those of exempt keys, or keep no more than there are. Every write
-    /// that begins when this has returned goes by it: each reads the register.
+    /// Enables versioning (except for excluded keys) or suspends it. The change applies to every
+    /// write that starts after this returns, because each write reads the register.
     pub async fn set_versioning(
         &self,
         name: &str,
@@ -106,8 +109,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             .map(drop)
     }
 
-    /// How many bytes the bucket may have; `None`: any number. Every write that begins when this has returned
-    /// goes by it.
+    /// Sets the quota in bytes; `None` removes it. It applies to every write that starts after this
+    /// returns.
     pub async fn set_quota(&self, name: &str, quota_bytes: Option<u64>) -> Result<()> {
         self.change_bucket(name, &|value| Value { quota_bytes, ..value }).await.map(drop)
     }
@@ -142,8 +145,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 return Err(Error::ReplicationNeedsVersions);
             }
             if changed.quota_bytes.is_some() || exempts {
-                self.require_upgraded(SYSTEM_SET, "a quota, or an exemption from versioning,")
-                    .await?;
+                self.require_upgraded(SYSTEM_SET, "a quota or versioning exclusion").await?;
             }
             match self.write_bucket(name, &changed, before.condition(), &before).await {
                 Err(Error::PreconditionFailed) => continue,
@@ -159,7 +161,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.create_bucket_with(name, None).await
     }
 
-    /// One with a lock keeps versions from its first moment.
+    /// Creates a bucket. With object lock, versioning is enabled from the start.
     pub async fn create_bucket_with(&self, name: &str, lock: Option<Lock>) -> Result<Bucket> {
         if lock.is_some() {
             self.require_sets_upgraded("object lock").await?;
@@ -246,7 +248,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             self.write_key(SYSTEM_SET, write).await.map_err(conflict)?;
             // Nothing reads them any more; the deletion does not fail with them.
             if let Err(error) = self.remove_settings(incarnation).await {
-                tracing::warn!(bucket = name, %error, "settings of a deleted bucket are left");
+                tracing::warn!(bucket = name, %error, "could not remove the settings of a deleted bucket");
             }
             return Ok(());
         }
@@ -299,7 +301,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let write = self.write_bucket(&name, &opening, before.condition(), &before);
         let operation = write.await.map_err(conflict)?;
         self.open(&name, opening, operation).await?;
-        tracing::info!(bucket = name, "drives that took the bucket for deleted take writes again");
+        tracing::info!(bucket = name, "bucket reopened on drives that had marked it as deleted");
         Ok(())
     }
 
@@ -325,7 +327,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         else {
             return Ok(());
         };
-        tracing::debug!(bucket = name, operation = %record.operation(), state = ?left.state, "left unfinished");
+        tracing::debug!(bucket = name, operation = %record.operation(), state = ?left.state, "found an unfinished bucket operation");
         // First it takes that over, so that whoever was at it decides nothing any more.
         let takeover = self.write_bucket(name, &left, seen.condition(), seen).await;
         let operation = match takeover.map_err(conflict) {

@@ -1,7 +1,7 @@
-//! Removing all that a bucket has, or a folder of it: every version of every object, delete markers included.
+//! Forced deletion of a bucket or folder, including all versions and delete markers.
 //!
-//! Each is removed as a request of its own would do it. Whoever is stopped halfway has removed what came first, and
-//! may begin again. A version that the caller's `may_remove` refuses stays.
+//! Each version is deleted as by a separate request. An interrupted call leaves the remaining
+//! versions and can be repeated. Versions that the caller's `may_remove` refuses are kept.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -18,7 +18,7 @@ const PAGE: u32 = 1000;
 const ATTEMPTS: u32 = 3;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Removes a bucket with all that it has.
+    /// Deletes a bucket and its contents.
     pub async fn delete_bucket_whole(
         &self,
         name: &str,
@@ -35,7 +35,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Err(Error::BucketNotEmpty)
     }
 
-    /// Removes the object `name`, and all whose keys go on from there behind a slash.
+    /// Deletes the object `name` and all objects under `name/`.
     pub async fn delete_folder(
         &self,
         bucket: &str,

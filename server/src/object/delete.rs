@@ -1,6 +1,6 @@
-//! DELETE: a tombstone is decided, unless there is nothing to delete; in a bucket that keeps versions a
-//! delete marker. A version that is named is removed for good: in its archive, or where it is current by a
-//! record that names the one that is current then.
+//! The DELETE path. It decides a tombstone if there is an object to delete, or a delete marker in a
+//! versioned bucket. Deletion by version id is permanent: a noncurrent version is removed from its
+//! archive key, and a current version by a record that names the new current version.
 
 use std::collections::BTreeMap;
 
@@ -28,10 +28,10 @@ const DELETES_IN_FLIGHT: usize = 64;
 /// Times that a removal begins anew because another write came in between.
 const ATTEMPTS: u32 = 64;
 
-/// Is told of each deletion as soon as it is done.
+/// A callback that runs as soon as each deletion completes.
 pub(super) type Removed<'a> = &'a dyn Fn(&Deletion, Deleted);
 
-/// Who has something deleted.
+/// The origin of a deletion.
 #[derive(Clone, Copy)]
 pub(super) enum Deleter {
     Client,
@@ -51,7 +51,7 @@ impl Deleter {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Succeeds as well where there is nothing to delete.
+    /// Deletes an object or version. Also succeeds if it does not exist.
     pub async fn delete(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
         let (begun, bucket) = (self.runtime().now(), self.bucket(bucket).await?);
         let deleted = self.delete_in(&bucket, deletion, Deleter::Client).await?;
@@ -282,7 +282,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
                 Err(error) => Err(error),
             };
             if let Err(error) = buried {
-                tracing::debug!(set = self.place.set.0, ?key, %error, "a key without versions is left");
+                tracing::debug!(set = self.place.set.0, ?key, %error, "could not remove a key that has no versions");
             }
             return Ok(Deleted { version: Some(name), marker, was_absent: false });
         }
@@ -358,7 +358,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             self.finish_removal(self.place.set, key, head.0.generation, removal).await
         {
             // It is removed all the same: whoever writes next does this first.
-            tracing::debug!(set = self.place.set.0, ?key, %error, "the archive of a removed version is left");
+            tracing::debug!(set = self.place.set.0, ?key, %error, "could not remove the archive key of a deleted version");
         }
         Ok(())
     }

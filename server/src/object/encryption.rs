@@ -1,9 +1,10 @@
-//! Encryption of objects: which are encrypted, and under which key. Each has a key of its own, which stands in its record
-//! in an [`envelope`]: wrapped with the key of its writer, or with the deployment's [`key_of_objects`]. Its payloads are
-//! [`packages`]. `docs/operating/encryption.md` says what that keeps secret.
+//! Server-side encryption: selects which objects are encrypted and with which key. Each object has
+//! its own key, stored in an envelope in its record and wrapped with either the SSE-C key or the
+//! deployment's key-encryption key. Payloads are encrypted in chunks. See
+//! `docs/operating/encryption.md` for the threat model.
 //!
-//! Invariants: what a writer, its bucket or the operator wants encrypted is stored so or not at all. No byte of such an
-//! object is given out before the tag of its package was verified.
+//! Invariants: if the request, the bucket or the operator requires encryption, the object is stored
+//! encrypted or not at all. No byte is returned before its chunk's tag is verified.
 
 pub(super) mod envelope;
 mod intake;
@@ -24,7 +25,7 @@ use crate::wrapping::KEY_BYTES;
 use envelope::{Encryption, Envelope, ObjectKey};
 pub(super) use key_of_objects::KeyOfObjects;
 
-/// What a request says about encryption.
+/// The encryption that a request specifies.
 #[derive(Clone, Debug)]
 pub enum Asked {
     /// S3's `AES256`.
@@ -37,7 +38,7 @@ pub enum Asked {
     Customer(CustomerKey),
 }
 
-/// A key that comes with each request, and is never stored.
+/// An SSE-C key. It is sent with each request and never stored.
 #[derive(Clone)]
 pub struct CustomerKey(pub [u8; KEY_BYTES]);
 
@@ -51,30 +52,30 @@ impl fmt::Debug for CustomerKey {
 pub enum Fault {
     #[error("the server has no master key; start all nodes with the same MINIO_KMS_SECRET_KEY")]
     NoMasterKey,
-    #[error("there is no master key '{named}'; that of the server is '{present}'")]
+    #[error("there is no master key '{named}'; the server's master key is '{present}'")]
     OtherMasterKey { named: String, present: String },
     #[error(
-        "the key of encrypted objects is wrapped with another master key than this node has; start it with that one in \
-         MINIO_KMS_SECRET_KEY, or in BASALT_KMS_SECRET_KEY_OLD where it is to change"
+        "the key-encryption key is wrapped with another master key; restart this node with that \
+         master key in MINIO_KMS_SECRET_KEY, or in BASALT_KMS_SECRET_KEY_OLD to rotate it"
     )]
     WrappedOtherwise,
-    #[error("the object is encrypted with a key of its writer's, which the request has to bring")]
+    #[error("the object is encrypted with SSE-C; the request must provide its key")]
     KeyLacks,
-    #[error("the object is encrypted with another key than the request has brought")]
+    #[error("the SSE-C key in the request does not match the object's key")]
     WrongKey,
-    #[error("the object is not encrypted in the way that the request says")]
+    #[error("the request's encryption parameters do not apply to this object")]
     InVain,
     #[error(
         "the bucket blocks SSE-C writes; use another encryption, or change its BlockedEncryptionTypes"
     )]
     Blocked,
     /// All checksums hold, so no drive did that by accident.
-    #[error("the encrypted object is not what was written: somebody has altered it on the drives")]
+    #[error("the encrypted object failed authentication: it was altered on the drives")]
     Altered,
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Fails unless what the request says fits an object or upload with that envelope.
+    /// Fails unless the request's encryption parameters match the envelope of the object or upload.
     pub fn check_key(&self, envelope: Option<&Envelope>) -> Result<()> {
         match (envelope.filter(|envelope| envelope.is_of_customer()), self.asked()) {
             (Some(envelope), Some(Asked::Customer(key))) => {

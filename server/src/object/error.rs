@@ -1,5 +1,5 @@
-//! Why an object operation did not succeed. `s3::error` is the one place that turns this into S3
-//! codes.
+//! Errors of the object layer. The S3 layer maps them to S3 error codes in one place. Messages
+//! count erasure sets from 1.
 
 use basalt_engine::record::Transform;
 use basalt_engine::units::{SetIndex, VersionId};
@@ -16,7 +16,7 @@ pub enum Error {
     /// The bucket is closing: it may be gone in a moment, or open again.
     #[error("bucket is being deleted; try again")]
     BucketClosing,
-    #[error("bucket exists already")]
+    #[error("bucket already exists")]
     BucketExists,
     #[error("bucket is not empty")]
     BucketNotEmpty,
@@ -33,7 +33,7 @@ pub enum Error {
     #[error("upload does not exist")]
     NoSuchUpload,
     /// A part of a completion is missing or has another ETag.
-    #[error("part {number} is missing or has another ETag")]
+    #[error("part {number} is missing or its ETag does not match")]
     InvalidPart { number: u32 },
     #[error("parts are not in ascending order")]
     InvalidPartOrder,
@@ -43,46 +43,46 @@ pub enum Error {
     #[error("the request states a size of {stated} bytes, and the parts have {found}")]
     SizeDiffers { stated: u64, found: u64 },
     /// A completion states another type of checksum than the upload was begun with.
-    #[error("the request states another type of checksum than the upload has")]
+    #[error("the checksum type in the request does not match the upload's")]
     ChecksumTypeDiffers { composite: bool },
     /// A completion states a checksum of a part that none is kept of, so that nobody can compare it.
-    #[error("part {number} has no {name} that the stated one could be compared with")]
+    #[error("part {number} has no stored {name} to compare with the one in the request")]
     PartWithoutChecksum { number: u32, name: &'static str },
-    #[error("a condition of the request does not hold")]
+    #[error("a precondition of the request failed")]
     PreconditionFailed,
     /// Somebody else is changing the same bucket or upload; trying again may succeed.
     #[error("a conflicting operation is in progress; try again")]
     Conflict,
     /// Too few drives answer.
-    #[error("set {} cannot {action}: {short_by} more drive(s) needed", set.0)]
+    #[error("erasure set {} cannot {action}: {short_by} more drive(s) needed", u32::from(set.0) + 1)]
     Unavailable { set: SetIndex, action: &'static str, short_by: u32 },
-    #[error("the bucket may have {bytes_max} bytes, and this would take it beyond that")]
+    #[error("the write would exceed the bucket's quota of {bytes_max} bytes")]
     QuotaExceeded { bytes_max: u64 },
-    #[error("the drives of set {} are full", set.0)]
+    #[error("the drives of erasure set {} are full", u32::from(set.0) + 1)]
     Full { set: SetIndex },
     /// The outcome could not be learned in time: it may or may not have happened. Where the set `is_full`, too
     /// few of its drives had room for the record, and some may have it.
     #[error(
-        "the outcome is not known: set {} {}",
-        set.0,
-        if *is_full { "is full but for some of its drives" } else { "did not answer in time" }
+        "the outcome is not known: erasure set {} {}",
+        u32::from(set.0) + 1,
+        if *is_full { "has too few drives with free space" } else { "did not answer in time" }
     )]
     Unknown { set: SetIndex, is_full: bool },
     /// Fewer intact shards than the payload needs can be reached.
-    #[error("payload on set {} cannot be read now: {short_by} more intact shard(s) needed", set.0)]
+    #[error("data on erasure set {} cannot be read now: {short_by} more intact shard(s) needed", u32::from(set.0) + 1)]
     Unreadable { set: SetIndex, short_by: u32 },
     /// The payload is gone for good, with drives that were replaced.
     #[error(
-        "version {version} is lost: the drives that held its bytes on set {} were replaced; \
+        "version {version} is lost: the drives that held its data on erasure set {} were replaced; \
          delete the object, or write it again",
-        set.0
+        u32::from(set.0) + 1
     )]
     Lost { set: SetIndex, version: VersionId },
-    #[error("the object is stored {transform}, which this release cannot undo")]
+    #[error("the object is stored {transform}, which this release cannot decode")]
     Transformed { transform: Transform },
     #[error(transparent)]
     Encryption(#[from] Fault),
-    #[error("tier {tier} fails: {reason}")]
+    #[error("tier {tier} failed: {reason}")]
     Tier { tier: String, reason: String },
     #[error("the version is protected by {by}")]
     Protected { by: &'static str },
@@ -101,7 +101,7 @@ pub enum Error {
     /// What a version was to be given cannot be.
     #[error("{0}")]
     InvalidAnnex(&'static str),
-    #[error("{what} has to wait until every node is up and runs this release; try again then")]
+    #[error("{what} is unavailable until every node is online and upgraded; try again then")]
     NotUpgraded { what: &'static str },
     /// The body ended early, or a check of it failed; nothing became visible.
     #[error("request body: {0}")]
@@ -121,7 +121,7 @@ impl Error {
     }
 }
 
-/// What a body can have wrong with it.
+/// An error in a request body.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     #[error("the connection ended before the body did")]
@@ -131,7 +131,7 @@ pub enum SourceError {
     #[error("the body is shorter than announced")]
     TooShort,
     /// Of one whose size nobody announced.
-    #[error("the body has more than {bytes_max} bytes, which is all that is allowed")]
+    #[error("the body exceeds the limit of {bytes_max} bytes")]
     TooLarge { bytes_max: u64 },
     /// Content-MD5 or an x-amz-checksum does not match.
     #[error("the {name} of the body does not match")]

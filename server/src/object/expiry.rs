@@ -1,8 +1,9 @@
-//! A pass over one bucket, a page at a time, that removes what its lifecycle rules make due, or takes it to a tier: versions,
-//! then uploads.
+//! The lifecycle pass over one bucket. Page by page, it expires or transitions the versions that
+//! are due, then aborts the multipart uploads that are due.
 //!
-//! A listing only proposes. Each removal reads the bucket to see that the rules still count, and is conditional on the
-//! record that was judged and on its standing. So a pass may stop anywhere, and several may run at once.
+//! The listing only yields candidates. Each deletion rereads the bucket to confirm that the rules
+//! are current, and is conditional on the evaluated record and its position among the key's
+//! versions. A pass can therefore stop at any point, and several can run concurrently.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -37,7 +38,7 @@ const TRANSITIONS_IN_FLIGHT: usize = 8;
 const BOOKMARK: &str = "lifecycle-bookmark";
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What the passes of a core have done.
+/// Counters of a core's lifecycle passes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct ExpiryCounts {
     pub judged: u64,
@@ -57,7 +58,7 @@ impl ExpiryCounts {
     }
 }
 
-/// What became of one page.
+/// The result of processing one page.
 #[derive(Default)]
 pub struct Step {
     /// How long it took to find out what is due.
@@ -84,7 +85,7 @@ pub struct Pass<M: Mailbox, R: Runtime> {
 }
 
 impl<M: Mailbox, R: Runtime> Pass<M, R> {
-    /// `None` where the bucket has no rules.
+    /// Starts a pass. Returns `None` if the bucket has no rules.
     pub async fn begin(store: &Store<M, R>, bucket: &str) -> Result<Option<Self>> {
         let Some((edition, rules)) = store.rules(bucket).await? else { return Ok(None) };
         // Without it the pass is only longer.
@@ -112,7 +113,8 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         }))
     }
 
-    /// Each removal is told to `announce` at once. After a failure the pass is not to be used any more.
+    /// Processes one page and reports each deletion to `announce` immediately. The pass must not be
+    /// used after an error.
     pub async fn step(&mut self, announce: &impl AsyncFn(&Deletion, Deleted)) -> Result<Step> {
         let Some(prefix) = self.prefixes.front().cloned() else {
             let is_last = !self.rules.are_about_uploads() || self.abort_uploads().await?;
@@ -142,7 +144,7 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
         // Drives that are too full for it need the pass all the more.
         if let Err(error) = self.store.set_bucket_setting(bucket, BOOKMARK, Some(key.clone())).await
         {
-            tracing::debug!(bucket, %error, "no bookmark of the lifecycle pass was left");
+            tracing::debug!(bucket, %error, "could not save the position of the lifecycle pass");
         }
     }
 
@@ -273,7 +275,7 @@ impl<M: Mailbox, R: Runtime> Pass<M, R> {
             Err(error) if has_changed(error) => {}
             Err(Error::Tier { tier, reason }) => {
                 if self.outages.note_down(tier) {
-                    let text = "versions stay on the drives while their tier fails; see `mc ilm tier check`";
+                    let text = "tier transition failed; versions stay on the drives; run `mc ilm tier check`";
                     tracing::warn!(bucket = self.bucket, tier, reason, "{text}");
                     self.store.count_expiry(|counts| counts.failures += 1);
                 }

@@ -22,7 +22,7 @@ use super::version::VersionName;
 pub use body::ObjectBody;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// What the key's current object is, or that version of it, without its bytes.
+    /// Returns the metadata of the current object or the given version.
     pub async fn head(
         &self,
         bucket: &str,
@@ -32,8 +32,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(self.object(bucket, key, version, false).await?.info(self.asked()))
     }
 
-    /// Calls `select` once with what the object is; it answers which bytes to read (`None`: none,
-    /// as for a 304 or a 412), and the body yields exactly those.
+    /// Calls `select` once with the object's metadata. It returns the range to read (`None` for no
+    /// bytes, as for a 304 or 412), and the body yields exactly that range.
     pub async fn get(
         &self,
         bucket: &str,
@@ -48,7 +48,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok((info, Some(body)))
     }
 
-    /// As [`Self::head`], and its parts; none where it was not uploaded in parts.
+    /// As [`Self::head`], and also returns the parts of a multipart object.
     pub async fn head_with_parts(
         &self,
         bucket: &str,
@@ -59,7 +59,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok((object.info(self.asked()), self.parts_of(&object.key, &object.record).await?))
     }
 
-    /// As [`Self::get`], for who wants to choose among the object's parts.
+    /// As [`Self::get`], for callers that select by part.
     pub async fn get_with_parts(
         &self,
         bucket: &str,

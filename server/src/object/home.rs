@@ -1,11 +1,11 @@
-//! Where a key lives: what this core knows of the assignment of partitions to sets, and when it has to
-//! look again (docs/operating/pools.md).
+//! Routes keys to erasure sets, using this core's cached partition assignment
+//! (`docs/operating/pools.md`).
 //!
-//! The rule that moves of partitions rest on: a core that has learned a newer map of any set reads the
-//! assignment before it serves another request, or takes a key for absent. So once the map of a set was
-//! renewed after a change of the assignment, no request is served there by anybody who does not know of
-//! the change. [`Store::ground`], on which every step of the protocol stands, sees to it: who serves a request
-//! has the key's [`Home`], and is refused there once the key's partition is elsewhere.
+//! Rebalancing relies on one rule: a core that has learned a newer map of any set rereads the
+//! assignment before it serves another request or treats a key as absent. Once a set's map is
+//! renewed after an assignment change, every core that serves requests there knows of the change.
+//! [`Store::ground`], which precedes every protocol step, enforces this: a request holds the key's
+//! [`Home`] and is rejected once the partition has moved.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
@@ -37,8 +37,8 @@ const OPENING_LOOK: Duration = Duration::from_millis(10);
 const MOVES_MAX: usize = 4;
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 
-/// By what right a store takes steps on keys. That of a new one is for the system's keys alone, which never move:
-/// whoever has to do with others says how.
+/// The keys on which a store may run protocol steps. A new store covers only system keys, which
+/// never move; callers choose a scope for other keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Right {
     System,
@@ -51,8 +51,9 @@ pub(super) enum Right {
     Records,
 }
 
-/// One key on its set, for a request: the store, where every step is refused once the key has moved. Only
-/// the assignment makes one ([`Store::at_home`]), so what a request does to its key is written for this type.
+/// A store bound to one key and its set for one request. Every step fails once the key has moved.
+/// Only [`Store::at_home`] creates it, from the assignment, so a request's operations on its key
+/// are methods of this type.
 pub(super) struct Home<M: Mailbox, R: Runtime> {
     store: Store<M, R>,
     pub place: Place,
@@ -65,7 +66,7 @@ impl<M: Mailbox, R: Runtime> Deref for Home<M, R> {
     }
 }
 
-/// What a core knows of the assignment.
+/// A core's cached partition assignment.
 pub(super) struct Homes {
     founded_sets: u16,
     assignment: RefCell<Rc<Assignment>>,
@@ -122,7 +123,7 @@ pub(super) fn assignment_key() -> Key {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Where a key lives, as this core knows.
+    /// The key's location according to the cached assignment.
     pub fn place(&self, bucket: &str, key: &[u8]) -> Place {
         self.place_on(self.homes().known().set(self.partition(bucket, key)), bucket, key)
     }
@@ -187,8 +188,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
     }
 
-    /// This store for whatever is done to the records that a set has, wherever their partitions are by now. Of what
-    /// clients ask, listings alone go by it.
+    /// A store for work on the records that a set holds, even if their partitions have moved.
+    /// Listings are the only client requests that use it.
     pub fn for_records(&self) -> Self {
         self.by_right(Right::Records)
     }

@@ -1,5 +1,5 @@
-//! One key as a register, decided slot by slot: which drives are asked ([`asking`]), reading its head ([`head`]), having
-//! its next slot decided ([`register`]), and what gets into a log without a ballot ([`hand_on`]).
+//! A key as a consensus register, decided slot by slot: drive selection, reading the head, deciding
+//! the next slot, and copying decided records without a ballot.
 
 pub(super) mod asking;
 pub(super) mod hand_on;

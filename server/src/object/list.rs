@@ -1,15 +1,16 @@
-//! LIST: pages from R voting drives of every set, under the reader's rule.
+//! Object listing, which merges pages from R voting drives of every set under the same rule as a
+//! read.
 //!
-//! One drive answers a page in key order, the others its fingerprint. Where those agree, that page is
-//! what all of them say; else all of them answer pages, which are merged: where they agree on a key, it
-//! is listed from them; where they differ, the key is read by itself. Common prefixes carry a witness, the first key under
-//! them that the drive takes for live; where witnesses differ, the prefix is looked into. A page that
-//! ends early (at its limit, or after looking at many tombstones) bounds what the merge may say, and
-//! the listing goes on from there: it never takes a short page for the end.
+//! One drive returns a page in key order and the others return its fingerprint. If they match, the
+//! page is used. Otherwise all return pages, which are merged, and each key on which they differ is
+//! read individually. A common prefix carries a witness, the first key under it that the drive
+//! considers live; if witnesses differ, the prefix is scanned. A page that ends early (at its
+//! limit, or after many tombstones) bounds the merge, and the listing continues from there. A short
+//! page never means the end.
 //!
-//! While partitions move, or did since a listing began, sets show the keys that are sealed as well. Older
-//! sets are looked at before the newer ones that keys go to, so a key is met in one of them; and if its new
-//! set does not show what is sealed here, it is looked up there.
+//! If partitions are moving or have moved since the listing began, sets also return keys with
+//! forwarding records. Older sets are read before the newer sets that keys move to, so every key
+//! appears in one of them. A forwarded key that its new set did not list is looked up there.
 
 mod pages;
 mod skipping;
@@ -109,7 +110,7 @@ fn least(sets: &[Range]) -> Option<usize> {
         .map(|(_, set)| set)
 }
 
-/// An entry that is certain.
+/// A confirmed listing entry.
 pub(super) enum Found {
     /// A key and its head, or what is current where the head is not.
     Live(Key, Slot, Record),
@@ -182,7 +183,7 @@ impl ListedObject {
     }
 }
 
-/// Whether keys are shown whose logs go on in another set.
+/// When a listing includes keys with forwarding records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Seals {
     Always,

@@ -1,13 +1,14 @@
-//! How S3's headers, tags and checksums rest in a record: `Record::metadata` and
-//! `Record::checksums`. Byte by byte in `docs/internals/format.md`, "Object metadata".
+//! The encoding of headers, tags and checksums in `Record::metadata` and `Record::checksums`. See
+//! `docs/internals/format.md`, "Object metadata".
 //!
-//! Metadata: pairs, each name length (u16), value length (u16), name, value; little-endian. A pair
-//! is a header, or a tag where its name begins with `tag:`, which no header's name can, or the tab of
-//! its replication. That is read as the header of its status, and no header is ever written as one.
-//! A legal hold that is off, and not just unset, is the pair of its header.
-//! Checksums: for each, algorithm (u8), composite (u8, 0 or 1), then the value, whose length the
-//! algorithm gives. The number 255 ends them: what follows is the part table. The number 254 in
-//! the first place says that they follow encrypted with the object's key.
+//! Metadata is a list of pairs: name length (u16), value length (u16), name, value; little-endian.
+//! A pair is a header, a tag (its name starts with `tag:`, which no header name can), or the
+//! replication status. The status is decoded into its response header, but no header is ever stored
+//! as a status. A legal hold that is explicitly off is stored as its header.
+//!
+//! Each checksum is: algorithm (u8), composite (u8, 0 or 1), then the value, whose length depends
+//! on the algorithm. The byte 255 ends the list and is followed by the part table. A leading 254
+//! means that the checksums are encrypted with the object's key.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

@@ -1,5 +1,5 @@
-//! The bytes of objects, from the body of a PUT to shards on drives and back: how they are spread ([`layout`]), taken in
-//! and made durable ([`stage`], [`shards`], [`catch_up`], [`restage`]), read ([`window`], [`read`], [`gathered`]) and rebuilt ([`rebuild`]).
+//! The data path between request bodies and shards on drives: layout, staging, reading and
+//! rebuilding.
 
 pub(super) mod admission;
 mod catch_up;

@@ -1,5 +1,5 @@
-//! Keys on their way to sets that were added: docs/operating/pools.md. The log of a key goes first ([`takeover`], [`seal`]), its
-//! payload follows ([`payload_home`], [`rewriting`]).
+//! Rebalancing of keys onto added erasure sets (`docs/operating/pools.md`). A key's log moves
+//! first, and its payload follows.
 
 pub(super) mod growth;
 pub(super) mod payload_home;

@@ -1,9 +1,10 @@
-//! The purge of one set, round by round: note what is spent on all drives, turn the generation, and have the drives
-//! forget what was noted two turns ago. `docs/internals/protocol.md`, "Purge", says why that is safe.
+//! Purges deleted keys from one erasure set. Each round notes the keys that are purgeable on all
+//! drives, advances the generation, and has drives drop the keys noted two generation changes ago.
+//! See `docs/internals/protocol.md`, "Purge", for the safety argument.
 //!
-//! Invariant: a key is purged only if it was spent on every drive under a generation that has expired, and is so again,
-//! in the same slot, under the generation in which it is purged. Notes are in memory: who loses them begins anew, and several
-//! may purge at once.
+//! Invariant: a key is purged only if it was purgeable on every drive under an expired generation,
+//! and is still purgeable in the same slot under the current one. Notes are kept in memory, and
+//! losing them only restarts the process. Several purges may run concurrently.
 
 mod buckets;
 mod kept;
@@ -51,7 +52,7 @@ pub struct Purge<M: Mailbox, R: Runtime> {
     buckets_after: Option<Incarnation>,
 }
 
-/// The keys of a range that were spent on all drives.
+/// The keys of a range that were purgeable on all drives.
 struct Noted {
     generation: u32,
     after: Key,
@@ -60,7 +61,7 @@ struct Noted {
     hashes: Vec<u64>,
 }
 
-/// What a round came to.
+/// The result of a purge round.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Purged {
     pub keys: usize,
@@ -87,7 +88,8 @@ impl<M: Mailbox, R: Runtime> Purge<M, R> {
         }
     }
 
-    /// Needs every drive in the map. Where nothing is spent the map stays as it is.
+    /// Runs one round, which needs every drive in the map. The map is unchanged if no key is
+    /// purgeable.
     pub async fn round(&mut self) -> Result<Purged> {
         let (store, set) = (self.store.clone(), self.set);
         let mut purged = Purged::default();

@@ -1,5 +1,5 @@
-//! PUT, from top to bottom: look at the bucket and the key, stage the body, have the record
-//! decided, answer. Everything before the decision is invisible and reclaimable.
+//! The PUT path: read the bucket and the key, stage the body, decide the record, respond. Data
+//! written before the decision is invisible and reclaimable.
 
 use basalt_engine::record::{Annex, Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::seam::Runtime;
@@ -29,8 +29,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.put_annexed(put, Annex::default(), body).await
     }
 
-    /// As [`Self::put`], of a version that brings more along.
-    /// An id that a version of the key has already fails the write as a condition does.
+    /// As [`Self::put`], with a record extension. A version id that the key already has fails the
+    /// write like a precondition.
     pub async fn put_annexed(
         &self,
         put: Put,
@@ -65,7 +65,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let envelope = object_key.as_ref().map(|key| key.envelope.clone());
         let annex = enveloped(annex, envelope.as_ref());
         if !annex.is_empty() || bucket.lock.is_some() {
-            self.require_upgraded(home.place.set, "a version with an annex").await?;
+            self.require_upgraded(home.place.set, "a version with extended metadata").await?;
             check_annex(&annex, versioning)?;
         }
         let rules = self.replication_of(&bucket, &put.key).await?;

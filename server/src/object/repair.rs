@@ -1,5 +1,5 @@
-//! What brings a set to rest and keeps it whole: records settled ([`settle`]), drives compared ([`differences`]) and filled
-//! ([`refill`]), members changed ([`membership`]), versions looked at on demand ([`examine`]), and what cannot be had again told as lost ([`lost`]).
+//! Healing of an erasure set: settling records, comparing drives, healing replacement drives,
+//! changing membership, inspecting versions on demand, and marking unrecoverable versions as lost.
 
 mod certify;
 pub(super) mod differences;

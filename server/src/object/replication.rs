@@ -1,8 +1,9 @@
-//! Replication as the store knows it: the rules of a bucket, and that writes note what they owe by them. Nothing here
-//! speaks to a target. `docs/operating/replication.md` says what is promised.
+//! The stored state of bucket replication: the rules, and the pending replication that writes
+//! record under them. This module never contacts a target. See `docs/operating/replication.md` for
+//! the guarantees.
 //!
-//! Invariants: what a version owes stands in its own record, and so is decided with it. A bucket that has rules keeps
-//! versions. Of a bucket without rules nothing more is read.
+//! Invariants: a version's pending replication is stored in its record and so committed with it. A
+//! bucket with rules is versioned. A bucket without rules costs no extra read.
 
 mod chores;
 mod debts;
@@ -41,7 +42,7 @@ const ATTEMPTS: u32 = 16;
 /// What is written within this time is taken to be there when a listing for later rules begins.
 const QUICK_WRITE: Duration = Duration::from_millis(500);
 
-/// The rules that a core has read. An edition never changes.
+/// A core's cache of replication rules. Revisions are immutable.
 #[derive(Default)]
 pub(super) struct KnownRules(RefCell<BTreeMap<Edition, Rc<Rules>>>);
 
@@ -106,7 +107,7 @@ pub(super) fn note_completed(
         (None, None, None) => {}
         _ => {
             return Err(Error::InvalidAnnex(
-                "an upload is completed as a replica only if it was begun as one, and then only so",
+                "a multipart upload must be both created and completed as a replica, or neither",
             ));
         }
     }
@@ -122,7 +123,7 @@ fn time_after(record: &Record, head: Option<&Head>) -> u64 {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Every write that begins when this has returned goes by these rules.
+    /// Sets the replication rules for every write that starts after this returns.
     pub async fn set_replication(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
         let new = rules.map(|_| Edition(self.runtime().random_u64()));
         if let Some((edition, rules)) = new.zip(rules) {
@@ -142,12 +143,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if let Some(former) = before.replication.filter(|former| Some(*former) != new)
             && let Err(error) = self.set_bucket_setting(bucket, &setting_of(former), None).await
         {
-            tracing::debug!(bucket, %error, "former replication rules are left, without effect");
+            tracing::debug!(bucket, %error, "could not remove the previous replication rules; they have no effect");
         }
         Ok(())
     }
 
-    /// The rules of a bucket that was read, or those that have taken their place since.
+    /// The replication rules of the bucket as read, or newer rules that have replaced them.
     pub async fn replication(&self, bucket: &Bucket) -> Result<Option<Rc<Rules>>> {
         let mut named = bucket.replication;
         for _ in 0..ATTEMPTS {

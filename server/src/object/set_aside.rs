@@ -1,5 +1,5 @@
-//! Items that a background job cannot do now. The job logs each by name, skips it and goes on. Every job walks all of its
-//! items again and again, so the next walk is the retry.
+//! Logs and counts the items that a background job skips after an error. Every job rescans all of
+//! its items periodically, so the next scan is the retry.
 //!
 //! When a whole set is unavailable every item fails. So a job warns of an item once an hour, and of a few dozen at most.
 
@@ -37,7 +37,7 @@ impl Reported {
     }
 }
 
-/// Counts what one walk of a job has set aside. Clones share the count.
+/// Counts the items that one scan of a job has skipped. Clones share the count.
 #[derive(Clone)]
 pub(super) struct SetAside {
     job: &'static str,

@@ -1,4 +1,5 @@
-//! One core's view of the object store: its seams, the deployment, and what it knows of the sets.
+//! One core's handle to the object store: its runtime, mailbox, deployment parameters and cached
+//! state of the erasure sets.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -40,7 +41,7 @@ const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 /// Of the room for payload on its way to drives, this part again is for bodies whose size is not known.
 const GATHERED_PART: u64 = 4;
 
-/// What every core of a node is told when it starts.
+/// The parameters that every core of a node receives at startup.
 #[derive(Clone, Debug)]
 pub struct Deployment {
     pub id: DeploymentId,
@@ -64,7 +65,7 @@ pub struct ClassParity {
     pub reduced_redundancy: u8,
 }
 
-/// Cheap to clone; all clones share the core's state.
+/// One core's handle to the object store. Cheap to clone; all clones share the core's state.
 pub struct Store<M: Mailbox, R: Runtime> {
     core: Rc<Core<M, R>>,
     right: Right,
@@ -124,7 +125,7 @@ struct Core<M, R> {
     gathering: Admission,
 }
 
-/// What a core knows of a bucket without asking.
+/// A core's cached attributes of a bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Known {
     pub incarnation: Incarnation,
@@ -155,7 +156,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Self::with_quorums(mailbox, runtime, deployment, quorums)
     }
 
-    /// As [`Self::new`], with the quorums of each set; for tests of what other ones would do.
+    /// As [`Self::new`], with explicit quorums for each set, for tests.
     pub fn with_quorums(
         mailbox: M,
         runtime: R,
@@ -214,7 +215,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Self { core: self.core.clone(), right, asked: self.asked.clone(), ..*self }
     }
 
-    /// For one request: what it writes is encrypted as it has asked, and what it reads is opened with its key.
+    /// A store that applies one request's encryption parameters to its reads and writes.
     #[must_use]
     pub fn under(&self, asked: Option<Asked>) -> Self {
         Self { core: self.core.clone(), asked: asked.map(Rc::new), ..*self }
@@ -231,7 +232,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self.core.key_of_objects
     }
 
-    /// Gives this core its way to tiers.
+    /// Sets this core's transport to tiers.
     pub fn carry_with(&self, carrier: Carrier) {
         self.core.carrier.replace(Some(carrier));
     }
@@ -291,7 +292,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub(super) fn gathering(&self) -> &Admission {
         &self.core.gathering
     }
-    /// Whether somebody cannot read because others hold all of the room for it.
+    /// Whether a reader is blocked because the read memory budget is exhausted.
     pub fn lacks_room_to_read(&self) -> bool {
         self.core.reading.is_waited_for() || self.core.anonymous_reading.is_waited_for()
     }
@@ -341,7 +342,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let data = quorum::data_shards(drives, parity, live).ok_or_else(|| {
             let needed = self.quorums(set).accept;
             let short_by = u32::try_from(needed.saturating_sub(live).max(1)).expect("small");
-            Error::Unavailable { set, action: "take new objects", short_by }
+            Error::Unavailable { set, action: "write new objects", short_by }
         })?;
         Ok(Spread { set, drives, parity, data, first_drive: place.first_drive.0, down })
     }
@@ -354,7 +355,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
     }
 
-    /// Of what is written from now on, by set.
+    /// Sets the parity of each set for future writes.
     pub fn set_parity(&self, parity: Vec<ClassParity>) {
         assert_eq!(parity.len(), self.core.quorums.len(), "every set has its parity");
         *self.core.parity.borrow_mut() = parity;
@@ -382,7 +383,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.core.maps.borrow()[usize::from(set.0)].drive_count()
     }
 
-    /// Takes note of a newer map; older ones are ignored, and what cannot be a map of the set.
+    /// Caches a newer map. Ignores older maps and maps that cannot belong to the set.
     pub fn learn_map(&self, set: SetIndex, map: SetMap) {
         let mut maps = self.core.maps.borrow_mut();
         let known = &mut maps[usize::from(set.0)];
@@ -392,15 +393,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 set = set.0,
                 drives,
                 told,
-                "a map of another set was told; it is ignored"
+                "ignored a map that belongs to another erasure set"
             );
             return;
         }
         if map.epoch > known.epoch {
             let (epoch, generation) = (map.epoch.0, map.generation);
             match map.drives == known.drives {
-                true => tracing::debug!(set = set.0, epoch, generation, "map of the set renewed"),
-                false => tracing::info!(set = set.0, epoch, "map of the set changed"),
+                true => tracing::debug!(set = set.0, epoch, generation, "erasure set map renewed"),
+                false => tracing::info!(set = set.0, epoch, "erasure set membership changed"),
             }
             if generation != known.generation {
                 self.core.confirmed.borrow_mut().note_generation(set);
@@ -470,7 +471,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         drive: DriveIndex,
         payload: PayloadId,
     ) {
-        tracing::debug!(set = set.0, drive = drive.0, %payload, "shard is wrong");
+        tracing::debug!(set = set.0, drive = drive.0, %payload, "shard is corrupt");
         let request = Request::DoubtShard { payload, key: key.clone() };
         drop(self.core.mailbox.send(set, vec![(drive, request)]));
     }
@@ -491,7 +492,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self.core.unfinished
     }
 
-    /// What this core has read.
+    /// This core's read window counters.
     pub fn windows(&self) -> WindowCounts {
         *self.core.windows.borrow()
     }

@@ -1,5 +1,5 @@
-//! Tags of an object that is there. The version stays what it is, with its time and its payload;
-//! its record is decided anew with other tags.
+//! Tagging of existing objects. The record is decided again with the new tags; the version keeps
+//! its id, time and payload.
 
 use basalt_engine::record::Fields;
 use basalt_engine::seam::Runtime;
@@ -17,8 +17,8 @@ use super::store::Store;
 use super::version::VersionName;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Replaces all tags of the key's object, or of that version of it, whose name it answers where
-    /// versions are kept.
+    /// Replaces all tags of the current object or the given version. Returns the version's name if
+    /// the bucket is versioned.
     pub async fn set_tags(
         &self,
         bucket: &str,

@@ -1,4 +1,4 @@
-//! A store over simulated drives, for the tests of this module and of what stands on it.
+//! A store over simulated drives, for tests of the object layer and the layers above it.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -97,7 +97,7 @@ pub(crate) struct TestStore {
 }
 
 impl TestStore {
-    /// Where it is `now_ms` by the wall clock.
+    /// A store whose wall clock starts at `now_ms`.
     pub(crate) fn new(seed: u64, now_ms: i64) -> Self {
         Self::with_parts(seed, now_ms, PART_BYTES_MIN)
     }
@@ -117,13 +117,13 @@ impl TestStore {
         Self::of_sets(seed, now_ms, part_bytes_min, length, (1, 1), DEPLOYMENT)
     }
 
-    /// As [`Self::new`], of a deployment that is no other seed's.
+    /// As [`Self::new`], with a deployment that is unique to the seed.
     pub(crate) fn apart(seed: u64, now_ms: i64) -> Self {
         let id = DeploymentId(seed.into());
         Self::of_sets(seed, now_ms, PART_BYTES_MIN, BlockCount(1 << 18), (1, 1), id)
     }
 
-    /// Two sets of the founding, and a third to which nothing has moved yet.
+    /// Two initial sets, and an added set to which nothing has moved yet.
     pub(crate) fn grown(seed: u64) -> Self {
         Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, BlockCount(1 << 18), (2, 3), DEPLOYMENT)
             .upgraded()
@@ -191,7 +191,7 @@ impl TestStore {
         Store::new(mailbox, self.runtime.clone(), deployment)
     }
 
-    /// As it is once every node is known to run this release.
+    /// The store after every node is known to run this release.
     pub(crate) fn upgraded(self) -> Self {
         for set in self.store.sets() {
             let store = self.store.clone();

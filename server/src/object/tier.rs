@@ -1,10 +1,11 @@
-//! Versions whose bytes are on a tier: in a bucket of another store. The record stays here, and has a [`stub`] in the place of
-//! its payloads. A [`transition`] takes them there as parcels, [`fetching`] reads them, and the [`sweep`] removes parcels
-//! whose versions are gone. It knows them by their [`receipt`]s.
+//! Tiering: versions whose data is in a bucket of another store. The record stays local, with a
+//! stub in place of its payloads. A transition uploads the data as tier chunks, and reads fetch
+//! them. The sweep finds the chunks of deleted versions through tier references and removes them.
 //!
-//! Invariants: payloads are let go only by the record that has the stub, and that is proposed only when the tier has
-//! acknowledged every parcel by its MD5 and given one back. No parcel is sent before its receipt is durable. A tier
-//! sees nothing in the clear, and nothing that it has altered is given out.
+//! Invariants: only the record with the stub releases the payloads, and it is proposed only after
+//! the tier has acknowledged every chunk by its MD5 and returned one. No chunk is sent before its
+//! tier reference is durable. A tier never sees plaintext, and data that it has altered is never
+//! returned.
 
 pub(super) mod fetching;
 mod outages;
@@ -25,7 +26,7 @@ use super::error::{Error, Result};
 use super::store::Store;
 pub(super) use outages::Outages;
 
-/// What is asked of a tier. Names are those below its prefix.
+/// A request to a tier. Names are relative to the tier's prefix.
 #[derive(Clone, Debug)]
 pub enum Trip {
     /// Whether it takes, gives back and removes a parcel.
@@ -46,7 +47,7 @@ pub enum Trip {
     },
 }
 
-/// Makes trips to the tier of a name, and says why one has failed.
+/// Sends a request to the named tier, and returns the reason if it fails.
 pub type Carrier =
     Rc<dyn Fn(String, Trip) -> LocalBoxFuture<'static, std::result::Result<Bytes, String>>>;
 

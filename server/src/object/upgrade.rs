@@ -1,7 +1,9 @@
-//! Whether a set may hold what the first release cannot read: once its map has a generation.
+//! Gates features whose data format 1 builds cannot read. A set may store such data once its map
+//! has a generation.
 //!
-//! A core learns of a map when it uses the set, and a new deployment gets its generations a moment after it has begun to
-//! serve. Invariant: nothing is refused on what the core happens to know; the drives are asked first, and given that moment.
+//! A core learns a map when it uses the set, and a new deployment gets its generations shortly
+//! after it starts serving. Invariant: a request is never rejected on cached state alone; the core
+//! first queries the drives and allows for that delay.
 
 use std::time::Duration;
 

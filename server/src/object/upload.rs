@@ -1,8 +1,8 @@
-//! A multipart upload as it is kept: its keys, and what its register holds.
+//! The stored form of a multipart upload: its keys and its register's value.
 //!
-//! The register stands next to the object's key on the same set, each part has a key of its own.
-//! Their names begin with the object's, a zero byte (no name has one) and the upload id, whose
-//! first bytes tell when the upload began: keys of uploads are in order of name, then of time.
+//! The register is on the same set as the object's key, and each part has its own key. Their names
+//! start with the object name, a zero byte (which no name contains) and the upload id. The id
+//! starts with the creation time, so upload keys sort by name, then by time.
 
 mod assembly;
 pub(super) mod checksums;

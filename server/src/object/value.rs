@@ -1,7 +1,7 @@
-//! Values of the deployment itself, such as who its users are: each a register of its own in the system keyspace,
-//! under a name with a slash behind its first word. Buckets have `bucket/`.
+//! Deployment-wide system values, such as users. Each is a register in the system keyspace, with a
+//! name of the form `folder/name`. Buckets use `bucket/`.
 //!
-//! Short values stand in the record, so that a listing brings them along; longer ones are payloads.
+//! Short values are stored in the record, so a listing returns them. Longer values are payloads.
 
 use basalt_engine::record::Record;
 use basalt_engine::seam::Runtime;
@@ -21,14 +21,14 @@ use super::store::Store;
 /// Longest value that stands in its record, in bytes.
 const IN_RECORD_BYTES_MAX: usize = 4 << 10;
 
-/// A value as it was read, for whoever wants to change it.
+/// A value as read, for a later compare-and-swap.
 pub struct Value {
     pub bytes: Option<Bytes>,
     key: Key,
     read: KeyRead,
 }
 
-/// The values of a folder, in the order of their names. They are read by the page, and others have their turn in between.
+/// Iterates over a folder's values in name order, yielding to other tasks between pages.
 pub struct Values {
     range: Range,
     folder_bytes: usize,
@@ -73,7 +73,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(found)
     }
 
-    /// As [`Self::values`], for where there may be very many.
+    /// As [`Self::values`], but as an iterator for large folders.
     pub fn each_value(&self, prefix: &str) -> Values {
         let range = Range::all(SYSTEM_SET, value_key(prefix));
         Values { range, folder_bytes: prefix.len() }
@@ -86,8 +86,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(Value { bytes, key, read })
     }
 
-    /// Puts another value in the place of the one that was read, or none. A conflict where somebody else
-    /// has changed it since.
+    /// Replaces or deletes the value that was read. Fails with a conflict if it has changed since.
     pub async fn change_value(&self, before: Value, bytes: Option<Bytes>) -> Result<()> {
         let Value { bytes: held, key, read } = before;
         let condition = read.condition();
@@ -105,12 +104,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.write_key(SYSTEM_SET, write).await.map_err(conflict)
     }
 
-    /// Whether no drive of format 1, which has no veil, takes a value from now on. Known anew with each read.
+    /// Whether format 1 drives, which have no drive key, can no longer receive values. Each read
+    /// refreshes the answer.
     pub fn veils_values(&self) -> bool {
         self.generation(SYSTEM_SET) > 0
     }
 
-    /// Gives drives the moment after a first start that they need to veil values.
+    /// Waits briefly after a first start, until drives store values under their drive keys.
     pub async fn await_veil(&self) {
         self.await_upgrade(SYSTEM_SET).await;
     }

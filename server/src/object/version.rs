@@ -1,9 +1,9 @@
-//! Versions of a key: how they are named towards clients and on drives, and what a record says of
-//! them. `docs/internals/protocol.md`, "Versions", says why it is so.
+//! Object versions: their names in the API and on drives, and their description in records. See
+//! `docs/internals/protocol.md`, "Versions".
 //!
-//! A version that is not the head of its key any more is archived: a key of its own, next to the
-//! object's on the same set, whose slot (s, 1) is by definition the record that was decided in slot s
-//! of the object's key. A key has versions of one generation: that of its head. Archives of any other say nothing.
+//! A noncurrent version is stored under an archive key on the same set as the object's key. Its
+//! slot (s, 1) is by definition the record decided in slot s of the object's key. A key's versions
+//! all belong to the generation of its head; archive keys of other generations are ignored.
 
 mod anew;
 pub(super) mod annex;
@@ -90,7 +90,7 @@ impl std::fmt::Display for VersionName {
     }
 }
 
-/// Which of a key's versions, as drives tell them apart.
+/// Identifies a version of a key on the drives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Which {
     Null,
@@ -151,7 +151,7 @@ pub(super) fn archives_of(object: &Key) -> Key {
     Key::new(Keyspace::Versions, object.bucket(), &[object.name(), &[0]].concat())
 }
 
-/// The object's key and the version that an archive's key stands for.
+/// The object key and version that an archive key belongs to.
 pub(crate) fn archived_in(archive: &Key) -> Option<(Key, Which)> {
     let name = archive.name();
     let end = name.iter().position(|byte| *byte == 0)?;

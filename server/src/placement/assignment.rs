@@ -1,10 +1,11 @@
-//! Which set has which partition now, and which of them are on their way to another: docs/operating/pools.md.
+//! The assignment of partitions to erasure sets, including moves in progress
+//! (`docs/operating/pools.md`).
 //!
-//! A plain value. One register holds the present one, and every change makes the next one of it; nothing
-//! here waits, asks or decides on its own.
+//! This is a plain value without I/O. One register holds the current assignment, and each change
+//! derives the next from it.
 //!
-//! Invariants: a set takes part in one move at most; partitions go to sets that entered later than the one
-//! they leave, so none ever returns.
+//! Invariants: a set takes part in at most one move. Partitions only move to sets added later than
+//! their source, so a partition never returns.
 
 use std::ops::Range;
 
@@ -45,7 +46,7 @@ pub struct Move {
 pub struct TooLong(pub usize);
 
 impl Assignment {
-    /// As a deployment of so many sets is founded.
+    /// The initial assignment for the given number of sets.
     pub fn founded(sets: u16) -> Self {
         let of = |partition| set_of(Partition(partition), usize::from(sets));
         let begins = |partition: &u16| *partition == 0 || of(*partition) != of(*partition - 1);
@@ -65,7 +66,7 @@ impl Assignment {
         self.runs[behind - 1].1
     }
 
-    /// The move by which a set gets partitions just now.
+    /// The move through which a set is currently receiving partitions.
     pub fn move_to(&self, set: SetIndex) -> Option<&Move> {
         self.moves.iter().find(|one| one.to == set)
     }
@@ -74,7 +75,7 @@ impl Assignment {
         &self.moves
     }
 
-    /// Sets that have entered: those of the founding, and others once they have a share.
+    /// The sets in the assignment: the initial sets, and added sets once they have a share.
     pub fn sets(&self) -> usize {
         self.shares.len().max(usize::from(self.founded))
     }
@@ -90,7 +91,7 @@ impl Assignment {
         })
     }
 
-    /// Partitions of each set that has entered, those counted that are on their way to it.
+    /// The number of partitions of each set, including those moving to it.
     pub fn counts(&self) -> Vec<u16> {
         let mut counts = vec![0; self.sets()];
         let moving = self.moves.iter().map(|one| (one.partitions.clone(), one.to));
@@ -100,8 +101,7 @@ impl Assignment {
         counts
     }
 
-    /// More sets enter: `shares` has one entry for each set that there is, of which those that are known
-    /// already stay as they are.
+    /// Adds sets. `shares` has an entry for every set; existing sets keep their shares.
     #[must_use]
     pub fn entered(&self, shares: &[u32]) -> Self {
         assert!(shares.len() > self.sets() && shares.iter().all(|share| *share > 0));
@@ -110,8 +110,8 @@ impl Assignment {
         Self { number: self.number + 1, shares, ..self.clone() }
     }
 
-    /// With the next move, if a set that entered lacks some of its share and an older one has too much,
-    /// neither of which is taking part in one.
+    /// Starts the next move, if an added set is below its share, an older set is above its share,
+    /// and neither is in a move.
     pub fn begun(&self) -> Option<Self> {
         let (counts, wanted) = (self.counts(), self.wanted());
         let is_free = |set: &usize| {
@@ -136,7 +136,7 @@ impl Assignment {
         Some(next)
     }
 
-    /// The move to `to` is known to everybody.
+    /// Marks the move to `to` as open: all cores know of it.
     #[must_use]
     pub fn opened(&self, to: SetIndex) -> Self {
         let mut next = Self { number: self.number + 1, ..self.clone() };
@@ -145,7 +145,7 @@ impl Assignment {
         next
     }
 
-    /// The move to `to` did not come to be opened, and is taken back.
+    /// Cancels the move to `to`, which was never opened.
     #[must_use]
     pub fn taken_back(&self, to: SetIndex) -> Self {
         assert!(self.move_to(to).is_some_and(|one| !one.is_open), "nothing has moved");
@@ -153,7 +153,7 @@ impl Assignment {
         Self { number: self.number + 1, moves, ..self.clone() }
     }
 
-    /// Every log that moved is at `to`.
+    /// Ends the move to `to`, after all its logs have arrived.
     #[must_use]
     pub fn ended(&self, to: SetIndex) -> Self {
         let (ended, moves): (Vec<Move>, _) =
@@ -208,7 +208,7 @@ impl Assignment {
         if out.len() > BYTES_MAX { Err(TooLong(self.sets())) } else { Ok(out.freeze()) }
     }
 
-    /// What [`Self::encode`] wrote; `None` of anything else.
+    /// Decodes the output of [`Self::encode`]; `None` for any other input.
     pub fn decode(mut bytes: Bytes) -> Option<Self> {
         let (number, founded) = (bytes.try_get_u32_le().ok()?, bytes.try_get_u16_le().ok()?);
         let runs = many(&mut bytes, |bytes| {

@@ -1,9 +1,9 @@
-//! What was proposed in a bucket that is closing or gone, and not decided.
+//! Discards undecided proposals in closing or deleted buckets.
 //!
-//! Where a bucket is closing, R voting drives of each set accept nothing in it any more, be it fresh or
-//! recovered. What had been decided before, the closer's listing sees: it meets every decision. So once
-//! the bucket is deleted, whatever is not known to be decided in it never was and never will be, however
-//! many drives hold it: they may all forget it.
+//! While a bucket is closing, R voting drives of each set reject both new and recovered proposals
+//! in it. The deletion's listing sees every earlier decision. Once the bucket is deleted, a
+//! proposal that is not known to be decided therefore never was and never will be, and all drives
+//! that hold it may discard it.
 
 use basalt_engine::request::{Certificate, Digest, Reply, Request};
 use basalt_engine::seam::Runtime;
@@ -59,7 +59,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let abandon = |drive| (drive, Request::Abandon { epoch, key: key.clone(), slot, ballot });
         let mut replies = self.mailbox().send(set, promised.into_iter().map(abandon).collect());
         while replies.next().await.is_some() {}
-        tracing::debug!(set = set.0, ?key, ?slot, "forgot what was proposed in a deleted bucket");
+        tracing::debug!(
+            set = set.0,
+            ?key,
+            ?slot,
+            "discarded an undecided proposal in a deleted bucket"
+        );
         Ok(())
     }
 }

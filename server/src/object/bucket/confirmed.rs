@@ -1,8 +1,8 @@
-//! When a core last saw that a bucket is there. Drives forget that they have closed a deleted bucket, so a writer that
-//! has taken long has to know by itself.
+//! Tracks when a core last confirmed that a bucket exists. Drives eventually drop a deleted
+//! bucket's closed mark, so a slow writer must check for itself.
 //!
-//! Invariant: nothing is added to a bucket under a generation of a set unless a read has found the bucket that began
-//! when this core knew that generation. Mostly that is the read with which the request began.
+//! Invariant: a core writes to a bucket under a set's generation only if it found the bucket in a
+//! read that started after it learned that generation. Usually this is the request's first read.
 
 use ahash::AHashMap;
 use basalt_engine::record::{Kind, Record};
@@ -16,7 +16,8 @@ use crate::object::store::Store;
 
 const BUCKETS_MAX: usize = 10_000;
 
-/// Time is counted here in generations that the core has learned, of any set.
+/// The last confirmation of each bucket. Time is the number of generations that the core has
+/// learned, over all sets.
 pub(in crate::object) struct Confirmed {
     now: u64,
     /// When the generation of each set was learned.

@@ -1,5 +1,5 @@
-//! How the objects of a bucket are encrypted whose writers ask for nothing. It stands in the bucket's record, which every
-//! write reads anyway. Whether the bucket blocks SSE-C is a setting, which only SSE-C writes read.
+//! A bucket's default encryption. It is stored in the bucket's record, which every write reads
+//! anyway. Whether the bucket blocks SSE-C is a separate setting, which only SSE-C writes read.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -75,8 +75,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         if is_blocked { Err(Fault::Blocked.into()) } else { Ok(()) }
     }
 
-    /// Every write that begins when this has returned goes by it; objects that are there stay as they are. `named` is the
-    /// master key that it is meant to be.
+    /// Sets the default encryption for writes that start after this returns. Existing objects do
+    /// not change. `named` is the expected name of the master key.
     pub async fn set_encryption(
         &self,
         bucket: &str,

@@ -1,5 +1,5 @@
-//! Keys that keep no versions though their bucket does: those of which much is written and removed again, as
-//! the temporary files of Spark. They are treated as if versioning was suspended.
+//! Keys excluded from versioning, for short-lived objects such as Spark's temporary files. They
+//! behave as if versioning were suspended.
 
 use bytes::{Buf, BufMut, BytesMut};
 

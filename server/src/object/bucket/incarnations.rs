@@ -1,4 +1,5 @@
-//! Which lives of buckets a set has keys of. Nothing lists the keys of buckets that are gone but the drives.
+//! Lists the bucket incarnations that have keys on an erasure set. Only the drives know which
+//! deleted buckets still have keys.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let needed = self.quorums(set).read;
         if answered < needed {
             let short_by = u32::try_from(needed - answered).expect("at most sixteen");
-            return Err(Error::Unavailable { set, action: "tell of its buckets", short_by });
+            return Err(Error::Unavailable { set, action: "list its buckets", short_by });
         }
         Ok(found)
     }

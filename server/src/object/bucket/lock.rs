@@ -1,7 +1,8 @@
-//! Object lock of a bucket: its versions may be protected, and new ones may be retained without anybody asking. It
-//! stands in the bucket's record, which every write reads anyway.
+//! A bucket's object lock configuration and default retention. Both are stored in the bucket's
+//! record, which every write reads anyway.
 //!
-//! Invariants: a bucket never loses its lock, and one that has it keeps every version of every key.
+//! Invariants: object lock cannot be disabled, and a bucket with object lock keeps every version of
+//! every key.
 
 use basalt_engine::record::{Protection, Retention, RetentionMode};
 use basalt_engine::seam::Runtime;
@@ -78,7 +79,8 @@ impl Lock {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Gives a bucket that keeps all versions its lock, or another default. Versions that are there stay as they are.
+    /// Enables object lock on a fully versioned bucket, or changes its default retention. Existing
+    /// versions do not change.
     pub async fn set_lock(&self, name: &str, lock: Lock) -> Result<()> {
         self.require_sets_upgraded("object lock").await?;
         self.change_bucket(name, &|value| Value { lock: Some(lock), ..value }).await.map(drop)

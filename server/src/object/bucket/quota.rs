@@ -1,8 +1,8 @@
-//! Quotas: how many bytes a bucket may have, all versions counted. A write that would take it beyond that is refused
-//! before it begins.
+//! Bucket quotas, in bytes over all versions. A write that would exceed the quota is rejected
+//! before it starts.
 //!
-//! A core goes by what drives told a moment ago and by its own writes since. What others write within that moment
-//! may come on top.
+//! A core adds its own writes to the usage that drives last reported. Writes on other cores since
+//! that report can exceed the quota.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -25,14 +25,14 @@ const FRESH: Duration = Duration::from_secs(1);
 const STALE: Duration = Duration::from_secs(5);
 const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 
-/// A bucket, and what it may have.
+/// A bucket and its quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::object) struct Quota {
     pub bucket: Incarnation,
     pub bytes_max: Option<u64>,
 }
 
-/// What this core knows of the buckets that have a quota.
+/// This core's cached usage of buckets that have a quota.
 #[derive(Clone, Default)]
 pub(in crate::object) struct Known(Rc<RefCell<AHashMap<Incarnation, Used>>>);
 
@@ -64,7 +64,7 @@ impl Used {
     }
 }
 
-/// Room in a bucket for one write, until that has ended.
+/// Quota reserved for the duration of one write.
 pub(in crate::object) struct Claimed {
     known: Known,
     bucket: Incarnation,

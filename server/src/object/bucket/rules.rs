@@ -1,6 +1,7 @@
-//! Where the lifecycle rules of a bucket are kept. Each edition is a setting of its own that never changes, and the
-//! bucket's record names the one that counts. So whoever has read the bucket knows whether it has rules, and whether
-//! those at hand still hold. An edition that nobody came to name, or to remove, goes with its bucket.
+//! Storage of a bucket's lifecycle rules. Each revision is an immutable bucket setting, and the
+//! bucket's record names the current one. Reading the bucket therefore shows whether it has rules
+//! and whether cached rules are current. Unreferenced revisions that were left behind are removed
+//! with the bucket.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ const TOLD_FOR: Duration = Duration::from_secs(1);
 /// Of all editions that a core has at hand.
 const RULES_MAX: usize = 10_000;
 
-/// Tells one set of rules from every other, of any bucket.
+/// Identifies a revision of rules, uniquely across all buckets.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Edition(pub(in crate::object) u64);
 
@@ -34,7 +35,7 @@ impl Edition {
     }
 }
 
-/// Those that a core has read, and when each was last seen to count.
+/// The revisions that a core has cached, and when each was last seen to be current.
 #[derive(Default)]
 pub(in crate::object) struct Editions(RefCell<BTreeMap<Edition, (Rc<Rules>, Moment)>>);
 
@@ -58,7 +59,7 @@ impl Editions {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// No removal by the former rules begins when this has returned.
+    /// Replaces the lifecycle rules. No deletion under the old rules starts after this returns.
     pub async fn set_rules(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
         self.set_presented_rules(bucket, rules, None).await
     }
@@ -85,7 +86,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let former = before.rules.filter(|former| Some(*former) != new);
         for setting in former.into_iter().flat_map(|it| [it.setting(), it.presentation()]) {
             if let Err(error) = self.set_bucket_setting(bucket, &setting, None).await {
-                tracing::debug!(bucket, %error, "former lifecycle rules are left, without effect");
+                tracing::debug!(bucket, %error, "could not remove the previous lifecycle rules; they have no effect");
             }
         }
         Ok(())
@@ -105,7 +106,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Err(Error::Conflict)
     }
 
-    /// The rules that count now.
+    /// The current lifecycle rules.
     pub async fn rules(&self, bucket: &str) -> Result<Option<(Edition, Rc<Rules>)>> {
         for _ in 0..ATTEMPTS {
             let now = self.runtime().now();
@@ -121,8 +122,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Err(Error::RulesUnreadable)
     }
 
-    /// The rules for an answer to tell of; nothing is removed by these. Nothing is read where the bucket had none when
-    /// this core last looked at it.
+    /// The rules for response headers, never for deletion. Reads nothing if the bucket had no rules
+    /// when this core last read it.
     pub async fn rules_to_tell(&self, bucket: &str) -> Option<Rc<Rules>> {
         let edition = self.remembered_bucket(bucket)?.rules?;
         let known = self.editions().0.borrow().get(&edition).cloned();

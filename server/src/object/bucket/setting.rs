@@ -1,6 +1,5 @@
-//! Settings of a bucket: short values under a name, each a key of its own in the system keyspace,
-//! which carries the bucket's incarnation and so ends with it. A value is a payload like any
-//! object's, because it may be longer than a record.
+//! Named per-bucket settings. Each is a system key that includes the bucket's incarnation, so it
+//! does not outlive the bucket. Values are stored as payloads because they may not fit in a record.
 
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
 use basalt_engine::seam::Runtime;
@@ -29,7 +28,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
     }
 
-    /// `None` removes it.
+    /// Stores a bucket setting; `None` removes it.
     pub async fn set_bucket_setting(
         &self,
         bucket: &str,

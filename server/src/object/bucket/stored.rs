@@ -1,5 +1,6 @@
-//! What the register of a bucket holds, byte by byte as in `docs/internals/format.md`. A node of the first release takes a bucket
-//! that says more than its versioning for deleted, so nothing more is said until all are upgraded.
+//! The encoding of a bucket's record, as specified in `docs/internals/format.md`. Format 1 builds
+//! treat a bucket with fields after its versioning state as deleted, so those fields are written
+//! only once all nodes are upgraded.
 
 use basalt_engine::record::Record;
 use basalt_engine::units::Incarnation;
@@ -19,10 +20,10 @@ pub(super) enum State {
     Opening,
 }
 
-/// What a bucket's record holds: incarnation (u64), created (u64), state (u8), versioning (u8; it may
-/// lack, which is unset). Where there is more to say: what (u8, the flags below), the quota in bytes
-/// (u64), the lock, the edition of its lifecycle rules (u64), that of its replication rules (u64), its
-/// encryption, and the prefixes of keys that are exempt from versioning.
+/// A bucket's record: incarnation (u64), created (u64), state (u8), versioning (u8; absent means
+/// unset). Optional fields follow: the flags below (u8), quota in bytes (u64), object lock,
+/// lifecycle revision (u64), replication revision (u64), encryption, and the prefixes excluded from
+/// versioning.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Value {
     pub incarnation: Incarnation,

@@ -1,7 +1,7 @@
-//! How much buckets have, as drives count it while keys change: nobody goes through the keys for it.
+//! Bucket usage, read from counters that drives update as keys change. No key scan is needed.
 //!
-//! The drives of a set say the same once all is settled. Until then some may be behind, so a few are asked, and the
-//! middle one counts.
+//! The drives of a set agree once all keys are settled. Until then some may lag, so the median of a
+//! few drives is used.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ const DRIVES_ASKED: usize = 3;
 type Page = (Vec<(Incarnation, Usage)>, bool);
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// All buckets, and how much each has.
+    /// All buckets with their usage.
     pub async fn used_buckets(&self) -> Result<Vec<(Bucket, Usage)>> {
         let buckets = self.buckets().await?;
         let mut usages = BTreeMap::<Incarnation, Usage>::new();
@@ -41,7 +41,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(buckets.into_iter().map(used).collect())
     }
 
-    /// How much one set has of each bucket.
+    /// The usage of each bucket on one set.
     pub async fn usage_of_set(&self, set: SetIndex) -> Result<BTreeMap<Incarnation, Usage>> {
         let (mut usages, mut after) = (BTreeMap::new(), None);
         loop {
@@ -54,7 +54,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
     }
 
-    /// How much one bucket has, on all sets.
+    /// The usage of one bucket over all sets.
     pub async fn bucket_usage(&self, bucket: Incarnation) -> Result<Usage> {
         let before = bucket.0.checked_sub(1).map(Incarnation);
         let asked = self.sets().map(|set| self.told_of_usage(set, before, 1));
@@ -94,6 +94,6 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 return Ok(told.swap_remove(told.len() / 2));
             }
         }
-        Err(Error::Unavailable { set, action: "say how much buckets have", short_by: 1 })
+        Err(Error::Unavailable { set, action: "report bucket usage", short_by: 1 })
     }
 }

@@ -1,7 +1,9 @@
-//! The key of one object, and the envelope in which it rests. Byte by byte in `docs/internals/format.md`, "Encryption": kind (u8),
-//! the master key's name and the context (each with its length as u16), a salt of 32 bytes, the key under AES-256-GCM.
+//! Per-object keys and the envelopes that store them. The encoding (`docs/internals/format.md`,
+//! "Encryption") is: kind (u8), master key name and context (each with a u16 length), a 32-byte
+//! salt, and the key encrypted with AES-256-GCM.
 //!
-//! Invariant: each envelope is closed with a key of its own, made of the salt, which also covers all that the envelope says.
+//! Invariant: each envelope is encrypted with its own key, whose derivation covers the salt and all
+//! of the envelope's other fields.
 
 use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use aws_lc_rs::hmac;
@@ -15,7 +17,7 @@ const CLOSED_BYTES: usize = KEY_BYTES + TAG_BYTES;
 /// Derives the key of the checksums. It is shorter than an MD5, so no ETag is a part of that key.
 const CHECKSUMS: &[u8] = b"checksums";
 
-/// Whose key an object is encrypted under, as S3 tells that apart.
+/// An object's encryption type: SSE-S3, SSE-KMS or SSE-C.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Encryption {
     Server,
@@ -33,7 +35,7 @@ pub struct Envelope {
     bytes: Bytes,
 }
 
-/// An object's key, out of its envelope.
+/// An object's unwrapped key.
 pub(in crate::object) struct ObjectKey {
     pub cipher: LessSafeKey,
     pub envelope: Envelope,

@@ -1,6 +1,7 @@
-//! A body on its way to the drives, encrypted where its object has a key.
+//! Encrypts an incoming body before it is staged, if its object has a key.
 //!
-//! Invariant: signature and checksums are verified of the bytes that the client sent, as for any other body.
+//! Invariant: the signature and checksums are verified against the bytes that the client sent, as
+//! for an unencrypted body.
 
 use basalt_engine::record::Layout;
 use basalt_engine::seam::Runtime;

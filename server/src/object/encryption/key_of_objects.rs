@@ -1,8 +1,10 @@
-//! The deployment's key of objects, with which the envelopes of all that the server encrypts are closed. It is a value in the
-//! store, wrapped with the master key: when that changes, one value is wrapped anew, and no object.
+//! The deployment's key-encryption key, which wraps the object keys of SSE-S3 and SSE-KMS. It is
+//! stored as a system value wrapped with the master key, so master key rotation rewraps one value
+//! and no objects.
 //!
-//! Invariant: it is made once, by the first write that needs it, and never replaced or removed. By then drives veil it
-//! ([`basalt_engine::veil`]): they keep nothing that a former master key opens.
+//! Invariant: the first write that needs the key creates it, and it is never replaced or removed.
+//! By then drives store it under their drive keys, so they retain no copy that a previous master
+//! key can decrypt.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -21,7 +23,7 @@ use crate::wrapping::{KEY_BYTES, WrappingKeys, random};
 /// Between two attempts at a start, while drives are missing or another node is at it.
 const WRAP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What one core knows of it.
+/// One core's state for the key-encryption key.
 #[derive(Default)]
 pub(in crate::object) struct KeyOfObjects {
     wrapping: RefCell<Option<Rc<WrappingKeys>>>,
@@ -85,8 +87,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
     }
 
-    /// Has it wrapped with the present master key, where it is with a former one, once the drives answer. What an operator
-    /// has to do is logged.
+    /// Once the drives respond, rewraps the key-encryption key with the current master key if it is
+    /// wrapped with a previous one. Logs any action that the operator must take.
     pub async fn wrap_anew_at_start(self) {
         loop {
             match self.wrap_anew().await {
@@ -106,7 +108,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             self.master_key(None)?;
             self.change_value(before, Some(self.key_of_objects().wrap(&key)?)).await?;
             tracing::info!(
-                "the key of encrypted objects is wrapped anew; the former key is not needed for it any more"
+                "key-encryption key rewrapped; objects no longer need the previous master key"
             );
         }
         Ok(())

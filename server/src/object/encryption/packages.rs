@@ -1,8 +1,10 @@
-//! An encrypted payload: packages of 64 KiB of the object, the last one shorter, each under AES-256-GCM with its nonce before it
-//! and its tag behind it. So a range is read without anything outside of its own packages.
+//! The format of an encrypted payload: chunks of 64 KiB of plaintext (the last may be shorter),
+//! each stored as nonce, AES-256-GCM ciphertext and tag. A range read needs only the chunks that it
+//! overlaps.
 //!
-//! Invariants: a nonce is the payload's own random number with the package's added, so none is used twice, though a part
-//! is sent twice. The tag covers which part it is of, its place there and whether it is the last.
+//! Invariants: a nonce is a random per-payload number plus the chunk index, so no nonce is reused
+//! even if a part is uploaded twice. The tag covers the part number, the chunk index and whether
+//! the chunk is the last.
 
 use std::collections::VecDeque;
 
@@ -84,7 +86,7 @@ fn gather(package: &mut BytesMut, pending: &mut Bytes, length: usize) -> bool {
     package.len() == length
 }
 
-/// Makes the packages of one payload.
+/// Encrypts one payload into chunks.
 pub(in crate::object) struct Packing {
     packages: Packages,
     first_nonce: [u8; NONCE_LEN],
@@ -131,7 +133,7 @@ impl Packing {
     }
 }
 
-/// Makes bytes of an object of the packages of its payloads, as they are read.
+/// Decrypts the chunks of an object's payloads as they are read.
 pub(in crate::object) struct Unpacking {
     cipher: LessSafeKey,
     /// What is still to be given out of each payload.

@@ -1,5 +1,5 @@
-//! The bytes of an object on their way out: payload by payload, kept on the drives meanwhile, or from its tier; and
-//! decrypted where they are encrypted.
+//! The body of a GET. It streams payloads from the drives, which keep them during the read, or from
+//! a tier, and decrypts them if needed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,9 +26,9 @@ use crate::object::tier::stub::Stub;
 /// Drives that keep payloads for a reader are told so again after this.
 const KEEP_AGAIN: Duration = KEPT_FOR.checked_div(3).expect("three is not zero");
 
-/// The bytes of an object as they are read: first what is at hand, then payload by payload. What was begun ends,
-/// whatever becomes of the object: drives keep what they gave out a piece of, and are told to keep the other
-/// payloads before the first bytes are given out.
+/// Streams an object: first the bytes already in memory, then each payload. A started read
+/// completes even if the object is deleted or overwritten: drives keep a payload once they have
+/// served part of it, and are asked to keep the others before the first byte is returned.
 pub struct ObjectBody<M: Mailbox, R: Runtime> {
     store: Store<M, R>,
     key: Key,
@@ -51,13 +51,13 @@ impl<M: Mailbox, R: Runtime> ObjectBody<M, R> {
         self
     }
 
-    /// It takes none: whoever reads it, to write it elsewhere, waits for room for that.
+    /// Bypasses read admission. For copies, which wait for write admission instead.
     #[must_use]
     pub fn past_the_line(self) -> Self {
         Self { turn: Turn::default(), ..self }
     }
 
-    /// Has drives keep all of it, for who begins to read later. Whether it is there.
+    /// Asks drives to keep all payloads for a later read. Returns whether they are present.
     pub async fn hold(&mut self) -> bool {
         self.kept = Some(self.store.runtime().now());
         self.later.is_empty() || self.keep().await

@@ -1,8 +1,9 @@
-//! Asking the drives of a set: whom first, and how long to wait for an answer that others could do without.
+//! Sends requests to the drives of a set: chooses which to ask first, and how long to wait for
+//! optional replies.
 //!
-//! [`Asking`] is what a core knows of that. Every question that is measured goes out by [`Store::ask`], and
-//! each answer is timed when it arrives, whether or not anybody still waits for it. [`Store::run`] moves the
-//! questions of a machine of the slot protocol to the drives, and the answers back.
+//! [`Asking`] holds a core's latency estimates. Every measured request goes through [`Store::ask`],
+//! and each reply is timed on arrival even if the caller has stopped waiting. [`Store::run`]
+//! carries requests and replies between a slot protocol state machine and the drives.
 
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
@@ -51,7 +52,7 @@ fn patience_min(work: Work) -> Duration {
     })
 }
 
-/// What a core knows of how fast drives answer.
+/// A core's estimates of drive latency.
 pub(in crate::object) struct Asking<R> {
     clock: R,
     holdup: Rc<Holdup>,
@@ -143,7 +144,7 @@ impl<R: Runtime> Watch for Asking<R> {
 /// [`Mailbox::send`] or [`Mailbox::insist`].
 pub(in crate::object) type Sending<M> = fn(&M, SetIndex, Vec<(DriveIndex, Request)>) -> Replies;
 
-/// A question and its answers so far.
+/// A request to several drives and the replies so far.
 pub(in crate::object) struct Asked {
     pub replies: Replies,
     set: SetIndex,
@@ -487,7 +488,7 @@ enum Until {
     OthersAreAsked(Moment, usize),
 }
 
-/// Who waits for an outcome.
+/// The kind of caller that waits for an outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::object) enum Waiter {
     /// It gets on without drives that rest as soon as it can.

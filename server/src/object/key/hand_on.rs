@@ -1,6 +1,7 @@
-//! Records that are decided already and get into a log without a ballot: that of an archive, which holds by
-//! definition what its object's slot held, and that of a key that moved here. Whoever does it brings the
-//! same, so it may be done any number of times, until what it read has expired: the key may be purged by then.
+//! Copies decided records into a log without a ballot. This applies to an archive key, which by
+//! definition holds the record of its object's slot, and to a key moved by rebalancing. Every
+//! caller writes the same record, so the copy can be repeated until the caller's read expires.
+//! After that the key may have been purged.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! One key as a register: reading its head, and what follows for whoever writes it. Like [`register`](super::register),
-//! the shell around the pure machines of `net`: it only moves their questions to the drives and the answers back.
+//! Reads a key's head and derives the state that a writer needs. This is the I/O shell around the
+//! protocol's pure state machines: it only carries their requests and replies.
 
 use std::collections::BTreeMap;
 
@@ -221,7 +221,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 }
                 Err(ended) => {
                     let (key, answered) = (lookup.key(), lookup.reading().answered());
-                    tracing::debug!(set = set.0, ?key, ?answered, ?ended, "head not read");
+                    tracing::debug!(
+                        set = set.0,
+                        ?key,
+                        ?answered,
+                        ?ended,
+                        "could not read the key's head"
+                    );
                     self.take_newer_map(set, ended, "read").await?;
                 }
             }

@@ -1,5 +1,6 @@
-//! A write whose record was on its way for two turns of the generation. Its key may have been deleted and purged since, so it
-//! must not go on by its first read. It finds its outcome from a new read, and from the late answers to its proposals.
+//! Resolves a write whose record was in flight across two generation changes. Its key may have been
+//! deleted and purged since, so the write must not rely on its first read. It determines its
+//! outcome from a new read and from late replies to its proposals.
 
 use basalt_engine::request::{Reply, Request, SetMap};
 use basalt_engine::seam::Runtime;

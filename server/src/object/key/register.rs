@@ -1,5 +1,5 @@
-//! One key as a register: having its next slot decided. The shell around the pure machines of `net`: it only
-//! moves their questions to the drives and the answers back.
+//! Decides a key's next slot. This is the I/O shell around the protocol's pure state machines: it
+//! only carries their requests and replies.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -149,7 +149,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         match ended {
             Ended::Short(_) | Ended::Unknown if !std::mem::replace(has_waited, true) => Ok(()),
             Ended::BucketClosing => Box::pin(self.open_again(key)).await,
-            ended => self.take_newer_map(set, ended, "take new versions").await,
+            ended => self.take_newer_map(set, ended, "write new versions").await,
         }
     }
 
@@ -373,7 +373,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                         // Nothing is decided there any more that was not when it was deleted.
                         Err(Error::NoSuchBucket) => return Err(Error::NoSuchBucket),
                         Err(error) => {
-                            tracing::debug!(set = set.0, ?key, ?ended, %error, "not decided yet");
+                            tracing::debug!(set = set.0, ?key, ?ended, %error, "write not decided yet");
                             self.get_over(set, key, ended, &mut has_waited)
                                 .await
                                 .map_err(unknown)?;
@@ -416,7 +416,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.runtime().spawn(async move {
             // Nobody finds it any more; whoever settles it ends it as well.
             if let Err(error) = store.end_replaced_null(set, &key, slot).await {
-                tracing::debug!(set = set.0, ?key, %error, "a replaced null version is left");
+                tracing::debug!(set = set.0, ?key, %error, "could not remove a replaced null version");
             }
         });
     }
@@ -449,7 +449,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 // The read waits for drives that may be back in a moment.
                 Outcome::Ended(Ended::Short(_)) if !has_waited => has_waited = true,
                 Outcome::Ended(ended) => {
-                    self.take_newer_map(set, ended, "take new versions").await?
+                    self.take_newer_map(set, ended, "write new versions").await?
                 }
             }
             found = self.read_key_here(set, key).await?.found;

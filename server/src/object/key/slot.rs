@@ -1,5 +1,6 @@
-//! One slot of a key, for who has no record of its own for it: having decided what may have been chosen there, and
-//! learning who won. Only what a drive holds at that moment is proposed, so it does not matter when the key was read.
+//! Recovers one slot for a caller with no record of its own: decides any record that may have been
+//! chosen, and learns the winner. It proposes only records that a drive currently holds, so the age
+//! of the caller's read does not matter.
 
 use basalt_engine::generation::is_bridge;
 use basalt_engine::record::Record;
@@ -14,7 +15,7 @@ use super::head::MAPS_MAX;
 use crate::object::error::{Error, Result};
 use crate::object::store::Store;
 
-/// Who has a slot.
+/// The winner of a slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::object) enum Winner {
     Is(OperationId),
@@ -112,7 +113,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 Err(Ended::Short(_) | Ended::Unknown) if waiter != Waiter::Insistent => {
                     waiter = Waiter::Insistent;
                 }
-                Err(ended) => self.take_newer_map(set, ended, "tell of a version").await?,
+                Err(ended) => self.take_newer_map(set, ended, "look up a version").await?,
             }
         }
         Err(Error::Busy)

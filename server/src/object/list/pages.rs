@@ -1,5 +1,5 @@
-//! Asking the drives of a set for the next page of a range: one whole page where R drives agree, or else the pages of R
-//! drives.
+//! Fetches the next page of a key range from a set: one page if R drives agree, otherwise the pages
+//! of R drives.
 
 use std::time::Duration;
 

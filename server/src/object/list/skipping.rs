@@ -1,6 +1,6 @@
-//! How a background job gets past a page that too few drives can list. It asks for ever shorter pages, until the first key
-//! fails. The drives cannot say where the unreadable keys end, so the first position behind which they list again is found by
-//! bisection.
+//! Lets a background job skip a key range that too few drives can list. It requests ever shorter
+//! pages until the first key fails. Drives cannot report where the unreadable range ends, so the
+//! end is found by bisection.
 
 use basalt_engine::request::ListAfter;
 use basalt_engine::seam::Runtime;

@@ -1,11 +1,11 @@
-//! How many bytes of payload a core has in memory at once, on their way to drives or from them: a fixed
-//! number, first come, first served.
+//! Admission control for payload memory. Each core has a fixed budget for bytes in transit to or
+//! from drives, granted first come, first served.
 //!
-//! Invariants: what was admitted never exceeds the limit (I20). Who waits holds nothing of the same
-//! admission, so that those who hold something always come to an end without it: a body takes room for
-//! one window when its first bytes are at hand and gives it back when the drives have the window; a
-//! reader waits for its next window only when it has handed out the one before. Nobody waits in both
-//! lines: what a copy reads takes no room, and manifests and settings, on which others wait, do not either.
+//! Invariants: admitted bytes never exceed the limit (I20). A waiter holds no permit of the same
+//! budget, so permit holders always finish. A body takes a permit for one window when its first
+//! bytes arrive and releases it when the drives have the window; a reader waits for its next window
+//! only after returning the previous one. No task waits in both queues: the read side of a copy
+//! takes no permit, nor do manifests and settings, on which other tasks wait.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ use crate::object::error::{Error, Result};
 /// Who has waited for this long is refused: the core has more to do than it can.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The room of one core, for one direction. A clone is the same room.
+/// One core's memory budget for one direction. Clones share it.
 #[derive(Clone)]
 pub(in crate::object) struct Admission {
     state: Rc<RefCell<State>>,
@@ -38,7 +38,7 @@ struct State {
     next_ticket: u64,
 }
 
-/// Room that was taken; given back when dropped.
+/// Reserved memory, released on drop.
 pub(in crate::object) struct Permit {
     state: Rc<RefCell<State>>,
     bytes: u64,
@@ -152,7 +152,7 @@ impl Drop for Permit {
     }
 }
 
-/// A place in the line, left when dropped.
+/// A position in the admission queue, given up on drop.
 struct PlaceInLine<'a> {
     admission: &'a Admission,
     ticket: Option<u64>,

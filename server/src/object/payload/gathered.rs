@@ -1,10 +1,10 @@
-//! One window as its shards came, and the bytes that follow from them.
+//! Verifies and decodes the shards received for one read window.
 //!
-//! Nothing is looked at when it arrives. A piece is verified, or rebuilt from verified ones, right before it is given
-//! out: so it is fetched from memory once, and is still in the processor's cache when it is sent. A shard that is wrong
-//! in one stripe is as good as any in the next.
+//! Each piece is verified, or rebuilt from verified pieces, just before it is returned rather than
+//! on arrival. It is thus loaded from memory once and is still in the CPU cache when sent. A shard
+//! that is corrupt in one stripe remains usable in the next.
 //!
-//! Invariant: no byte is given out, or rebuilt from, unverified.
+//! Invariant: unverified bytes are never returned or used for a rebuild.
 
 use basalt_engine::record::Layout;
 use basalt_engine::subset::ShardSet;
@@ -28,7 +28,7 @@ pub(super) struct Gathered {
     wrong: ShardSet,
 }
 
-/// Why no bytes come just now.
+/// Why a window cannot yield bytes yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Hindrance {
     /// This shard has just turned out wrong.

@@ -1,9 +1,10 @@
-//! What is computed of every body: its MD5 for the ETag, its CRC64NVME as the checksum that an object has
-//! where its writer states none. All bodies that one core takes are hashed side by side ([`basalt_engine::md5`]):
-//! each leaves its bytes here, in the buffers that drives write meanwhile, and who comes to need its hash
-//! takes the others along. A SHA-256 that signature or checksum need comes from the same pass.
+//! Hashes request bodies: MD5 for the ETag, CRC64NVME as the default checksum, and SHA-256 in the
+//! same pass if the signature or checksum needs it. A core hashes all of its bodies in parallel
+//! lanes ([`basalt_engine::md5`]). Each body queues the buffers that drives are writing, and the
+//! first that needs its hash also advances the others.
 //!
-//! A long body that is alone on its core is hashed on another processor, window by window, while its core takes the next.
+//! A long body that is alone on its core is hashed on another CPU, window by window, while its core
+//! receives the next window.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -38,7 +39,7 @@ pub(in crate::object) struct BodyHash {
     finished: bool,
 }
 
-/// The stream of a body while another processor has it.
+/// A body's hash state while another CPU works on it.
 struct Elsewhere {
     hashed: MaybeDone<LocalBoxFuture<'static, Lent>>,
     /// Bytes of the body that were hashed before.

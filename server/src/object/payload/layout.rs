@@ -1,12 +1,12 @@
-//! How a payload is spread: codec, shard counts, stripe unit and drive order, chosen once when a
-//! PUT begins and then stored in the record. Nothing here is ever derived a second time.
+//! Chooses a payload's layout: codec, shard counts, stripe unit and drive order. The layout is
+//! chosen when a PUT begins, stored in the record and never recomputed.
 
 use basalt_engine::codec;
 use basalt_engine::record::{COPY_BYTES_MAX, Layout};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, OperationId, PayloadId, SET_DRIVES_MAX, SetIndex};
 
-/// What the choice depends on.
+/// The inputs for choosing a layout.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::object) struct Spread {
     pub set: SetIndex,

@@ -1,7 +1,8 @@
-//! The list of payloads of an object with more parts than a record holds, itself stored as a
-//! payload. Byte by byte in `docs/internals/format.md`, "Manifest": magic, count (u32), length of the part
-//! table (u32), then the layouts as in a record, then the part table, then zeros up to a length that
-//! does not travel with records. The payload's own checksums protect it.
+//! The manifest: the payload list of an object with more parts than fit in a record, itself stored
+//! as a payload and protected by that payload's checksums. The encoding
+//! (`docs/internals/format.md`, "Manifest") is: magic, count (u32), part table length (u32), the
+//! layouts as in a record, the part table, and zero padding to a length that is too large to be
+//! sent with a record.
 
 use basalt_engine::record::{COPY_BYTES_MAX, LAYOUT_BYTES, Layout};
 use bytes::{BufMut, Bytes, BytesMut};

@@ -1,4 +1,4 @@
-//! Whether the shards of payloads can be reached, wherever they lie, and stay within reach.
+//! Checks that the shards of payloads are reachable, on any set, and asks drives to keep them.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

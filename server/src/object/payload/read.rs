@@ -1,9 +1,9 @@
-//! Reading a payload: which shards are asked for, when, and which others where they do not come.
+//! Reads a payload: chooses the shards to request, and falls back to others when they fail.
 //!
-//! A payload is read in windows ([`Window`]). The next is asked for while the current one is sent. Where all shards are
-//! well, the buffers that the drives filled become the body, without a copy ([`Gathered`]). A shard that is missing or
-//! wrong, or whose drive lags ([`basalt_net::lag`]), is rebuilt from k others; a wrong one is also reported to its drive,
-//! so that repair rebuilds it.
+//! A payload is read in windows ([`Window`]), and the next is prefetched while the current one is
+//! sent. If all shards are intact, the drives' buffers become the body without a copy
+//! ([`Gathered`]). A shard that is missing, corrupt or on a slow drive is rebuilt from k others. A
+//! corrupt shard is also reported to its drive for healing.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -35,7 +35,7 @@ const LONGER: u32 = 4;
 /// After this long a window fails.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// How many windows were read, and of how many something was rebuilt.
+/// Counts the windows read, and those that needed reconstruction.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct WindowCounts {
     pub read: u64,
@@ -73,8 +73,8 @@ pub(in crate::object) struct PayloadReader<M: Mailbox, R: Runtime> {
     reported: ShardSet,
 }
 
-/// Whether a reader takes room for what it reads, and whether it has begun: then it is not broken off
-/// for want of room.
+/// Whether a reader is subject to admission, and whether it has started. A started read is not
+/// aborted for lack of memory.
 #[derive(Clone, Default)]
 pub(in crate::object) struct Turn {
     pub admission: Option<Admission>,
@@ -103,7 +103,7 @@ impl Turn {
     }
 }
 
-/// A window from when its shards are asked for until it is given out.
+/// A window from its shard requests until it is returned.
 struct Reading {
     gathered: Gathered,
     asked: Asked,

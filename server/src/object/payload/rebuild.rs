@@ -1,6 +1,6 @@
-//! Rebuilding the shards of one payload on the drives that lack them, run by run in bounded memory, and all of
-//! them from one reading: from any k that are sound in that range. What is sound of a shard that is replaced
-//! counts as well, so of shards that went bad in different places each helps the others.
+//! Rebuilds a payload's missing shards in one pass, run by run in bounded memory, from any k shards
+//! that are intact in each range. Intact ranges of the shards being replaced count too, so shards
+//! that are corrupt in different places can heal each other.
 
 use std::time::Duration;
 
@@ -261,7 +261,7 @@ impl<M: Mailbox, R: Runtime> Rebuild<'_, M, R> {
                 *failed = Some(match full.contains(*drive) {
                     true => Error::Full { set },
                     false => {
-                        Error::Unavailable { set, action: "take a rebuilt shard", short_by: 1 }
+                        Error::Unavailable { set, action: "store a rebuilt shard", short_by: 1 }
                     }
                 });
             }

@@ -1,15 +1,14 @@
-//! The shards of one payload on their way to the drives: who keeps up, who is behind, and when enough of them
-//! are safe.
+//! Writes a payload's shards to drives, tracks slow drives, and determines when enough shards are
+//! durable.
 //!
 //! At most [`WINDOWS_IN_FLIGHT`] windows are in memory, each until the drives have it and it is hashed, and up to
 //! [`WINDOWS_BEHIND`] that slow drives lack.
 //!
-//! Once as many shards are safe as an acknowledgement asks for, the others are not waited for: they are
-//! written on in the background, and sealed when they are whole. Where too few drives were reached, each step is asked
-//! for once more, and insists.
+//! Once enough shards are durable for an acknowledgement, the rest are written and sealed in the
+//! background. If a step reaches too few drives, it is sent once more, this time waiting for them.
 //!
-//! The write goes on for as long as the payload can be read from the shards that are left, because drives may come back
-//! ([`super::catch_up`]). Whether they are enough for an acknowledgement is decided at the end.
+//! The write continues while the remaining shards suffice to read the payload, because drives may
+//! return ([`super::catch_up`]). Whether they suffice for an acknowledgement is checked at the end.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -55,7 +54,7 @@ pub(in crate::object) struct Window {
     pub body_end: u64,
 }
 
-/// What drives are asked for, with every shard's bytes. No shard is spoiled by a step that comes twice.
+/// One step of a shard write, with every shard's bytes. Repeating a step is harmless.
 enum Step {
     Small(Vec<Bytes>),
     Open,
@@ -63,7 +62,7 @@ enum Step {
     Seal,
 }
 
-/// A step on its way.
+/// A step in flight.
 struct Sent {
     step: Step,
     asked: Asked,
@@ -423,7 +422,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
             set = self.set.0,
             drive = drive.0,
             ?reply,
-            "drive left behind while staging"
+            "drive dropped from a write during staging"
         );
     }
 
@@ -463,7 +462,7 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
         }
         let short_by = self.needed() - self.recipients.complete(drives).len();
         let short_by = u32::try_from(short_by).expect("at most sixteen");
-        Error::Unavailable { set: self.set, action: "take the object's bytes", short_by }
+        Error::Unavailable { set: self.set, action: "store the object's data", short_by }
     }
 }
 

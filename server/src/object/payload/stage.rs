@@ -1,10 +1,10 @@
-//! The payload half of a PUT: takes the body, makes shards of it and has them made durable on the
-//! drives, before anything is proposed.
+//! Stages the payload of a PUT: erasure-codes the body and makes its shards durable before the
+//! record is proposed.
 //!
-//! A body is taken in stripes of `data_shards * unit_bytes` bytes. Data bytes are copied once, from
-//! the connection's buffer into the shard's; parity and checksums are computed stripe by stripe while the data is
-//! still in cache. The drives write from these buffers, and the body is hashed in them meanwhile or
-//! afterwards, when other bodies can go along.
+//! The body is consumed in stripes of `data_shards * unit_bytes` bytes. Data is copied once, from
+//! the connection's buffer into the shard's; parity and checksums are computed per stripe while the
+//! data is still in cache. Drives write from these buffers. The body is hashed from them during or
+//! after the write, batched with other bodies.
 //!
 //! Dropping the future of [`stage`] frees what was staged so far.
 
@@ -158,7 +158,7 @@ pub(in crate::object) async fn stage_nothing<M: Mailbox, R: Runtime>(
     Ok(Staged { operation, layout: None, sums, checksums, copy: None })
 }
 
-/// Bytes at hand as a body, with nothing to verify.
+/// An in-memory body that needs no verification.
 pub(crate) struct Whole(Option<Bytes>);
 
 impl Whole {

@@ -1,13 +1,14 @@
-//! Payload that was staged for a record that is not decided yet: nobody but its writer knows what it is for.
+//! Protects a staged payload until its record is decided. Until then only its writer knows that it
+//! is needed.
 //!
-//! Drives tell of it as an orphan, and it is freed if nobody comes for it. Its writer may only be late: stopped for
-//! minutes, it would have a record decided whose payload is gone, which hides the version before. Two rules keep them
-//! apart:
+//! Drives report such a payload as an orphan, and it is eventually freed. But the writer may only
+//! be stalled. It would then decide a record whose payload is gone, hiding the previous version.
+//! Two rules prevent this:
 //!
-//! - Whoever frees it has the set's map renewed first. A record that was proposed before is refused from then on, or
-//!   some drive tells of it.
-//! - Its writer proposes under another map than the one of before it was staged only once enough drives have said that
-//!   they have it and keep it for now.
+//! - Orphan collection first renews the set's map. A record proposed earlier is then either
+//!   rejected or reported by some drive.
+//! - If the map has changed since before staging, the writer proposes only after enough drives
+//!   confirm that they hold the payload and will keep it for now.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use crate::object::store::Store;
 /// that nothing is freed which was asked for under the new map.
 const FENCE_LASTS: Duration = KEPT_FOR.checked_div(2).expect("two is not zero");
 
-/// What a write has staged.
+/// The staged payloads of a write whose record is undecided.
 pub(in crate::object) struct Unnamed {
     layouts: Vec<Layout>,
     /// Under this map it is there.
@@ -42,7 +43,7 @@ impl Unnamed {
     }
 }
 
-/// When somebody who frees payload that no record names had the map renewed.
+/// When orphan collection renewed the set's map.
 #[derive(Default)]
 pub struct Renewal(Option<Moment>);
 
@@ -58,14 +59,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             return Ok(());
         }
         if !self.keep_to_acknowledge(unnamed.layouts.iter().cloned()).await {
-            let action = "keep what was sent until it has its name; send it again";
+            let action = "keep the uploaded data until it is committed (upload it again)";
             return Err(Error::Unavailable { set, action, short_by: 1 });
         }
         unnamed.epoch = Some(epoch);
         Ok(())
     }
 
-    /// To be called before payload is freed that a writer may still want to name.
+    /// Must be called before freeing a payload that a writer may still reference.
     pub async fn fence_writers(&self, set: SetIndex, renewal: &mut Renewal) -> Result<()> {
         let now = self.runtime().now();
         if renewal.0.is_none_or(|renewed| now.since(renewed) >= FENCE_LASTS) {

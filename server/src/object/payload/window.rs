@@ -1,5 +1,5 @@
-//! What is read of a payload at once: the same range of every shard, within one run. Where the bytes of the object stand
-//! in it, and whether a drive's answer has them.
+//! Read windows: the same range of every shard within one run. Maps object bytes to shard offsets
+//! and validates the drives' replies.
 
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::layout::checksum_shard;
 use crate::object::api::Span;
 
-/// The bytes `span` of the payload, and where they stand in every shard.
+/// The bytes `span` of the payload and their offsets in every shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::object) struct Window {
     pub(super) span: Span,
@@ -23,7 +23,7 @@ pub(in crate::object) struct Window {
     shard: Span,
 }
 
-/// Consecutive bytes of the payload that stand together in one shard.
+/// Payload bytes that are contiguous in one shard.
 pub(super) struct Piece {
     pub shard: usize,
     /// What the window has of its stripe, in bytes of each shard.

@@ -1,5 +1,5 @@
-//! How keys get to sets that were added to a deployment: the steps of docs/operating/pools.md, "A move". Each may be
-//! taken by any node, by several at once, and again; what is next follows from the assignment alone.
+//! The steps of a partition move (`docs/operating/pools.md`). Any node may run any step,
+//! concurrently or repeatedly. The next step depends only on the assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ const SCAN_KEYS: u32 = 512;
 /// The unit of what a set counts for.
 const SHARE_BYTES: u64 = 1 << 20;
 
-/// How far a walk over the keys of a source has come.
+/// The progress of a scan over a source set's keys.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Walked {
     pub keys: u64,
@@ -49,12 +49,12 @@ struct ScanPage {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Whether there are sets that the deployment was not founded with.
+    /// Whether sets were added after the deployment was formatted.
     pub fn has_grown(&self) -> bool {
         self.sets().count() > self.homes().founded_sets()
     }
 
-    /// Keys that the set's drives know, about.
+    /// The approximate number of keys on the set.
     pub async fn keys_on(&self, set: SetIndex) -> u64 {
         let statuses = self.statuses(set).await;
         statuses.iter().map(|status| status.keys).max().unwrap_or(0)
@@ -73,13 +73,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         statuses
     }
 
-    /// The assignment as it is now, whatever this core knew.
+    /// Reads the current assignment, bypassing the cache.
     pub async fn present_assignment(&self) -> Result<std::rc::Rc<Assignment>> {
         self.read_assignment().await?;
         Ok(self.homes().known())
     }
 
-    /// Lets sets enter that were added, and begins moves while any are due. Answers whether anything
+    /// Adds new sets to the assignment and starts the moves that are due. Returns whether anything
     /// changed.
     pub async fn begin_moves(&self) -> Result<bool> {
         let there = self.sets().count();
@@ -104,7 +104,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let least = statuses.iter().map(|status| status.capacity_bytes).min();
             let Some(least) = least.filter(|_| statuses.len() >= needed) else {
                 let short_by = u32::try_from(needed - statuses.len()).expect("at most sixteen");
-                return Err(Error::Unavailable { set, action: "take part in a move", short_by });
+                return Err(Error::Unavailable {
+                    set,
+                    action: "take part in rebalancing",
+                    short_by,
+                });
             };
             let parity = self.parity(set, StorageClass::Standard);
             let data = self.drive_count(set) as u64 - u64::from(parity);
@@ -114,8 +118,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(shares)
     }
 
-    /// Opens a move that `seen` has and that is not open yet: everybody gets to know of it by newer maps
-    /// of both sets. Where these cannot be had, the move is taken back.
+    /// Opens a pending move of `seen`, announcing it to all cores through newer maps of both sets.
+    /// Cancels the move if the maps cannot be renewed.
     pub async fn open_move(&self, seen: &Assignment, one: &Move) -> Result<()> {
         let mut renewed = Ok(());
         for set in [one.to, one.from] {
@@ -137,12 +141,13 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         renewed
     }
 
-    /// Takes over every log of an open move that the source still has. `progress` is called after each
-    /// page. Where nothing failed and every drive was heard, the move has come to its end.
+    /// Takes over every log of an open move that is still on the source. Calls `progress` after
+    /// each page. The move ends if nothing failed and every drive replied.
     ///
-    /// Every drive, because one alone may know of a write that was begun before the move and may still be
-    /// decided. Once the move has ended nobody would look for it, and its key may have been written anew.
-    /// Each has the map first under which no write of that kind is begun any more.
+    /// Every drive must reply, because a single drive may hold a write that began before the move
+    /// and can still be decided. After the move no reader would look for that write, and its key
+    /// may have been rewritten. Each drive first receives the map under which no such write can
+    /// begin.
     pub async fn move_logs(&self, one: &Move, mut progress: impl FnMut(Walked)) -> Result<Walked> {
         let fenced = self.install(one.from, &self.map(one.from)).await?;
         let buckets = self.buckets().await?.into_iter();
@@ -222,7 +227,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let needed = self.quorums(set).read;
         if heard.len() < needed {
             let short_by = (needed - heard.len()) as u32;
-            return Err(Error::Unavailable { set, action: "be compared", short_by });
+            return Err(Error::Unavailable { set, action: "compare its drives", short_by });
         }
         if let Some(bound) = &bound {
             keys.retain(|key| key <= bound);
@@ -240,7 +245,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.learn_assignment(&before)?;
         let Some(next) = change(&self.homes().known()) else { return Ok(false) };
         let value = next.encode().map_err(|error| {
-            tracing::error!(%error, "keys do not move to sets that were added");
+            tracing::error!(%error, "cannot rebalance onto the added erasure sets");
             Error::Full { set: SYSTEM_SET }
         })?;
         match self.write_assignment(&before, value).await {

@@ -1,14 +1,15 @@
-//! The second half of a move: payload follows the logs, and seals end (docs/operating/pools.md, "Payload").
+//! The second phase of a partition move: copies payloads to the new set and deletes the forwarding
+//! records (`docs/operating/pools.md`).
 //!
-//! A seal stands for the payloads of the record that it seals. They may be needed where the key lives: by its
-//! head, by an archive, by a part or an object made of parts. What is needed of them is written again on the
-//! sets where the records are ([`super::rewriting`]), whose versions are then described anew; what nothing needs
-//! any more ends with a tombstone behind the seal.
+//! A forwarding record retains the payloads of the record that it replaced. On the new set they may
+//! be needed by the key's head, a noncurrent version, a part or a multipart object. Needed payloads
+//! are rewritten on the sets that hold those records, and the records are updated. A tombstone
+//! follows the forwarding record once its payloads are no longer needed.
 //!
-//! Until that tombstone the source has everything. It is decided only once every drive of the key's new set has
-//! said that it holds its record and its shards: what is read again from there cannot be missing here.
+//! The source keeps all data until that tombstone. It is decided only after every drive of the new
+//! set has confirmed its record and shards, so a later read there cannot need the source.
 //!
-//! The seals of one object are worked on together, so that its versions are walked once for all of them.
+//! The forwarding records of one object are processed together, so its versions are scanned once.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +41,7 @@ const SEALS_MAX: usize = 8192;
 const SPACES: [Keyspace; 4] =
     [Keyspace::Objects, Keyspace::Versions, Keyspace::Uploads, Keyspace::Parts];
 
-/// What a walk over the seals of a set came to.
+/// The result of a scan over a set's forwarding records.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Followed {
     /// Seals that were worked on.
@@ -60,7 +61,7 @@ pub(super) struct Listed {
 
 type Seal = (Key, Record);
 
-/// The seals of one keyspace and bucket on a set, object by object.
+/// The forwarding records of one keyspace and bucket on a set, grouped by object.
 struct Seals {
     range: Range,
     /// The first one of the next object.
@@ -77,7 +78,8 @@ fn object_of(key: &Key) -> Option<Key> {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Brings payload home that the set still has for keys that left it. `progress` is called now and then.
+    /// Moves the payloads that the set still holds for keys that left it. Calls `progress`
+    /// periodically.
     pub async fn follow_logs(
         &self,
         set: SetIndex,

@@ -1,13 +1,13 @@
-//! The payloads of a version on their way to the set where its key lives.
+//! Rewrites a version's payloads on the erasure set that its key has moved to.
 //!
-//! An object of one payload is written like any other. One of several may take hours, so what is there by then
-//! has names: each payload is a part of an upload of the store's own, next to the object, and its record is
-//! decided like that of any part. Nothing that is named is an orphan, however long it takes; whoever is stopped
-//! half-way finds his parts again; and each part was counted on its drives before the object's record lists it.
+//! A single payload is written like any object. Several can take hours, so each becomes a part of
+//! an internal multipart upload next to the object. The parts have decided records, so they are
+//! never orphans and an interrupted move can resume. Each part's shards are counted before the
+//! object's record lists it.
 //!
-//! The id of such an upload follows from the version. Its first bytes say 1970, so it is told from those of
-//! clients, who neither see nor end it. It ends before the seal does that stands for the payloads at their old
-//! place ([`super::payload_home`]).
+//! The upload id is derived from the version. Its timestamp is in 1970, which distinguishes it from
+//! client uploads; clients can neither see nor end it. The upload ends before the forwarding record
+//! that retains the old payloads.
 
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;

@@ -1,9 +1,8 @@
-//! The seal of a key's log that goes on in another set: a record that says what the head was, so that
-//! whoever meets it knows what the log begins with over there, and where that is (docs/operating/pools.md, "Taking a
-//! log over").
+//! Forwarding records, which end a key's log on its old set. Each holds the last head, with which
+//! the log starts on the new set, and identifies that set (`docs/operating/pools.md`).
 //!
-//! A seal has the payloads of the record that it seals. So the drives here keep and repair them as they did,
-//! until a tombstone follows it.
+//! A forwarding record references the payloads of the record that it replaces, so the old set keeps
+//! and heals them until a tombstone follows.
 
 use basalt_engine::record::{Fields, Kind, Lineage, Record, SEAL_BYTES_MAX};
 use basalt_engine::units::{OperationId, SetIndex, Slot};
@@ -19,7 +18,7 @@ const KEEPS_PREDECESSOR: u8 = 4;
 const HAS_ORIGIN: u8 = 8;
 const HAS_GIVEN_IDS: u8 = 16;
 
-/// What a seal says.
+/// The contents of a forwarding record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::object) struct Sealed {
     /// Where the log goes on.

@@ -1,10 +1,12 @@
-//! Taking over the log of a key whose partition has moved here: docs/operating/pools.md, "Taking a log over".
+//! Takes over the log of a key whose partition has moved to this set (`docs/operating/pools.md`).
 //!
-//! What is absent at home while a move is under way may still be at the source. Whoever only reads looks
-//! there. Whoever writes seals the log over there first, and has W drives of the new set learn what it
-//! ended with. A seal is one value for everybody, so any number of takers do the same.
+//! During a move, a key that is absent on the new set may still be on the source. A reader looks
+//! there. A writer first decides a forwarding record on the source, then copies the last head to W
+//! drives of the new set. All callers see the same forwarding record, so concurrent takeovers
+//! agree.
 //!
-//! Seals end, and their ends are purged. So what the source tells counts only if the key is absent at home afterwards too.
+//! Forwarding records are eventually deleted and purged. The source's answer is therefore valid
+//! only if the key is still absent on the new set afterwards.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -38,14 +40,14 @@ const TAKEN_OVER_MAX: usize = 1024;
 #[derive(Default)]
 pub(in crate::object) struct TakenOver(RefCell<BTreeSet<(u32, SetIndex, Key)>>);
 
-/// Where the log of a key may be that is absent where it lives.
+/// The source that may still hold the log of a key that is absent on its new set.
 pub(in crate::object) struct Source {
     from: SetIndex,
     home: SetIndex,
     is_open: bool,
 }
 
-/// What an absent key is.
+/// Whether a key that was not found is certainly absent.
 pub(in crate::object) enum Absence {
     Certain,
     /// Unless its log is there.
@@ -248,6 +250,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         head: &Head,
         absent: &KeyRead,
     ) -> Result<()> {
-        self.hand_on(home, key.clone(), head, absent.found.generation, "take a key over").await
+        self.hand_on(home, key.clone(), head, absent.found.generation, "receive a rebalanced key")
+            .await
     }
 }

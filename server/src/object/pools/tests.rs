@@ -1,4 +1,4 @@
-//! Seals between the move of their logs and their own end, step by step.
+//! Step-by-step tests of forwarding records, from the move of their logs to their deletion.
 
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Reply, Request};

@@ -1,8 +1,9 @@
-//! What deleted buckets leave behind: uploads, settings and dead archives, and on each drive the mark that it is closed.
+//! Cleans up after deleted buckets: uploads, settings, dead archive keys, and each drive's closed
+//! mark.
 //!
-//! Invariants: nothing is ended in an incarnation that has a version of an object. A mark goes only when no drive has a
-//! key of the incarnation, and the generation has expired under which it was seen to be deleted: from then on writers
-//! find that out by themselves ([`crate::object::bucket::confirmed`]).
+//! Invariants: nothing is deleted from an incarnation that has an object version. The mark is
+//! removed only when no drive has a key of the incarnation and the generation under which the
+//! deletion was observed has expired. From then on writers detect the deletion themselves.
 
 use std::collections::BTreeSet;
 
@@ -62,7 +63,9 @@ impl<M: Mailbox, R: Runtime> Purge<M, R> {
             match self.end_what_is_left(bucket).await {
                 Ok(true) => self.buckets.push((bucket, generation)),
                 Ok(false) => {}
-                Err(error) => tracing::debug!(set = set.0, ?bucket, %error, "not cleared yet"),
+                Err(error) => {
+                    tracing::debug!(set = set.0, ?bucket, %error, "deleted bucket not cleaned up yet")
+                }
             }
         }
         Ok(())

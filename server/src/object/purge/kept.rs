@@ -1,10 +1,11 @@
-//! Keys that are spent and still have something to tell:
+//! Exempts purgeable keys that are still needed:
 //!
-//! - that of an object, while an upload to it is being completed: whoever finishes that has to learn whether its record
-//!   was decided, however much later;
-//! - those of an upload's parts, while a manifest lists their payloads: by these drives tell them from orphans.
+//! - An object's key while an upload to it is being completed. The caller that finishes the
+//!   completion, however late, must learn whether its record was decided.
+//! - The keys of an upload's parts while a manifest lists their payloads. Drives use these keys to
+//!   distinguish the payloads from orphans.
 //!
-//! Invariant: what cannot be found out is kept.
+//! Invariant: a key is kept if its check fails.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         });
         let looks = groups.map(|group| async move {
             self.which_may_go(set, group).await.unwrap_or_else(|error| {
-                tracing::debug!(set = set.0, key = ?group[0].key, %error, "not purged for now");
+                tracing::debug!(set = set.0, key = ?group[0].key, %error, "purge of a key postponed");
                 vec![false; group.len()]
             })
         });

@@ -1,7 +1,7 @@
-//! Which keys are spent on all drives of a set, page by page.
+//! Finds the keys that are purgeable on all drives of a set, page by page.
 //!
-//! Invariant: each drive has said of such a key, under one steady generation, that it is durably spent, or that it knows
-//! nothing of it. A key that is missing in a drive's page may be alive there: that drive is asked.
+//! Invariant: under one steady generation, each drive has reported the key as durably purgeable or
+//! unknown. A key that is missing from a drive's page may be live there, so that drive is queried.
 
 use std::collections::BTreeMap;
 

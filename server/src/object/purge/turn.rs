@@ -1,7 +1,8 @@
-//! A turn: from one steady generation of a set to the next, by two maps.
+//! Advances a set from one steady generation to the next, through two maps.
 //!
-//! Invariants: a generation is raised only when every drive in the map votes and has the present one durably. The next steady one
-//! comes only when every slot is decided in which a drive holds a record that would bring a key to life in the former.
+//! Invariants: the generation is raised only when every drive in the map votes and has the current
+//! generation durably. The next steady generation starts only after every slot is decided in which
+//! a drive holds a record that would create a key in the previous one.
 
 use std::collections::BTreeSet;
 

@@ -106,7 +106,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         match lacking.len() as u32 {
             0 => Ok(()),
-            short_by => Err(Error::Unavailable { set, action: "take a certificate", short_by }),
+            short_by => Err(Error::Unavailable { set, action: "record a commit", short_by }),
         }
     }
 }

@@ -1,11 +1,12 @@
-//! Finding the keys that the drives of a set hold differently, without sending what they hold alike.
+//! Anti-entropy: finds the keys on which a set's drives differ, without transferring those on which
+//! they agree.
 //!
-//! Drives say in a hash what they hold settled in a range of keys. Where all say the same, nothing follows.
-//! Where they do not, a shorter range is asked for, and where that differs its keys are told one by one.
-//! Where most of these differ, as on a drive that was blank, hashes are left out for a while.
+//! Each drive returns a hash of its settled keys in a range. If the hashes differ, a shorter range
+//! is compared, and if that differs its keys are listed. When most keys differ, as on a new drive,
+//! hashing is skipped for a while.
 //!
-//! What is unsettled is being worked on already ([`super::settle`]). This finds what nobody would: a drive
-//! that has lost a record, a certificate or the place of a shard, and does not know.
+//! [`super::settle`] already handles unsettled keys. This scan finds silent losses: a drive that is
+//! unaware that it lacks a record, a certificate or a shard's location.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,8 +31,8 @@ const MAKE_WAY: u32 = 3;
 /// How long a comparison runs before its position is saved.
 const COMPARE_FOR: Duration = Duration::from_secs(60);
 
-/// What the drives that answered tell of one key: its newest slot, and whether it is settled there, with its
-/// shards; `None` where a drive does not know the key.
+/// Each responding drive's state for one key: its newest slot, and whether that is settled with its
+/// shards. `None` if the drive does not have the key.
 pub(in crate::object) type Told = BTreeMap<DriveIndex, Option<(Slot, bool)>>;
 
 /// The slot in which a key is at rest on all drives but the newcomer, as these say; `None` where it has to be
@@ -171,7 +172,9 @@ impl Differences {
         let lacking = needed.saturating_sub(answers.len()).max(usize::from(!is_there));
         match u32::try_from(lacking).expect("at most sixteen") {
             0 => Ok(answers),
-            short_by => Err(Error::Unavailable { set: self.set, action: "be compared", short_by }),
+            short_by => {
+                Err(Error::Unavailable { set: self.set, action: "compare its drives", short_by })
+            }
         }
     }
 }
@@ -202,7 +205,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             settled += lasting.len();
             let settle = |key| async move {
                 if let Err(error) = self.settle_key(set, &key).await {
-                    tracing::warn!(set = set.0, ?key, %error, "drives hold a key differently; not healed yet");
+                    tracing::warn!(set = set.0, ?key, %error, "drives disagree on a key; not healed yet");
                 }
             };
             stream::iter(lasting).for_each_concurrent(IN_FLIGHT, settle).await;

@@ -1,5 +1,5 @@
-//! Looking at one version because somebody asks for it: which drives have its shards and, where that is wanted,
-//! whether every byte of them is as it was written. What is missing or wrong is rebuilt by the one mechanism for it.
+//! Inspects one version on demand: checks which drives have its shards and optionally verifies
+//! every byte. Missing or corrupt shards are rebuilt by the regular healing path.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::object::version::VersionName;
 /// How long drives may take for one step.
 const STEP_DEADLINE: Duration = Duration::from_secs(20);
 
-/// What a drive has of a version, from good to bad.
+/// The state of a version's shards on one drive, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Health {
     Sound,
@@ -33,7 +33,7 @@ pub enum Health {
     Wrong,
 }
 
-/// By the drives that should have shards.
+/// The state of each drive that should hold shards.
 pub type Drives = BTreeMap<(SetIndex, DriveIndex), Health>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,7 +46,7 @@ pub struct Examined {
     pub after: Drives,
 }
 
-/// What is done with a version.
+/// Options for inspecting a version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Care {
     /// Every byte is read; otherwise drives only say what they have.
@@ -70,7 +70,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let mut after = before.clone();
         if care.mends && before.values().any(|health| *health >= Health::Missing) {
             if let Err(error) = store.settle_key(set, &object.key).await {
-                tracing::warn!(bucket, ?key, %error, "a version that was examined is not whole yet");
+                tracing::warn!(bucket, ?key, %error, "an inspected version is not fully healed yet");
             }
             after = store.look_over(&object.key, &payloads, care).await;
         }
@@ -84,7 +84,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         })
     }
 
-    /// Which drives of a set answer at all.
+    /// Probes which drives of a set respond.
     pub async fn look_around(&self, set: SetIndex) -> Drives {
         let drives = DriveSet::all(self.mailbox().drive_count(set));
         let requests = drives.iter().map(|drive| (drive, Request::Status)).collect();

@@ -1,24 +1,26 @@
-//! Payloads that are gone: their drives were replaced, and fewer than k shards are left.
+//! Handles lost payloads: their drives were replaced, and fewer than k shards remain.
 //!
-//! "Cannot be read now" is not "gone". A shard that was read and found wrong is still there: a controller, a
-//! cable or a memory module may have failed for a while, and what was written is read again afterwards. So a
-//! version is lost only where too few drives have anything at all of it, and that has lasted for hours
-//! ([`Deployment::lost_after`](crate::object::store::Deployment)). Until then its key answers 503 and takes writes.
+//! An unreadable payload is not necessarily lost. A shard that fails verification may read
+//! correctly again after a transient controller, cable or memory fault. A version therefore counts
+//! as lost only if too few drives hold any shard of it, and this has lasted for hours
+//! ([`Deployment::lost_after`](crate::object::store::Deployment)). Until then its key returns 503
+//! and accepts writes.
 //!
-//! A record that may have been chosen, and cannot be read, stands in the way of every write. Nothing else can
-//! stand in its slot, so it is decided as it is, as soon as its shards are known to be gone.
+//! An unreadable record that may have been chosen blocks every write. No other record can take its
+//! slot, so it is decided unchanged as soon as its shards are known to be gone.
 //!
-//! What is lost is followed by a record that says so: the key is listed as ever, and keeps what the version
-//! had superseded. That record names the same payloads. Should enough of them turn up, because an old drive
-//! returns, the version is read again, and a record that says so follows ([`Store::take_back`]).
+//! A lost version is followed by a record that marks it as lost and references the same payloads.
+//! The key stays listed and keeps the data that the version superseded. If an old drive returns
+//! with enough shards, the version is readable again and a further record clears the mark
+//! ([`Store::take_back`]).
 //!
-//! It has to be certain that nobody is still about to acknowledge the version. So all of this must hold
-//! (docs/internals/protocol.md, "Lost"):
-//! - every drive of the present map answers, as a member, and with that map: the shards that are
-//!   missing were on drives that may never return, or are given up;
-//! - the same record was found so under an older map already, and a newer one is installed since
-//!   ([`Store::fence_writers_of_the_lost`]). A record is proposed by its writer in one epoch, and drives
-//!   refuse the steps of an older one: no copy is still on its way, and its writer will not succeed.
+//! No writer may still be about to acknowledge the version, so both conditions must hold
+//! (`docs/internals/protocol.md`, "Lost"):
+//! - Every drive of the current map replies as a member with that map. The missing shards were thus
+//!   on drives that may never return, or were discarded.
+//! - The same record already lacked shards under an older map, and a newer map has since been
+//!   installed ([`Store::fence_writers_of_the_lost`]). A writer proposes in one epoch and drives
+//!   reject steps of older epochs, so no copy is in flight and the writer cannot succeed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +39,7 @@ use crate::object::error::{Error, Result};
 use crate::object::store::Store;
 use crate::object::version::{Which, archived_in};
 
-/// For how long a version has to be out of reach, though all drives answer, until it counts as lost.
+/// How long a version must be unreachable, with all drives responding, before it counts as lost.
 pub const LOST_AFTER: Duration = Duration::from_secs(6 * 3600);
 /// For how long an object with too many corrupt shards keeps a new drive from voting.
 const CORRUPT_AFTER: Duration = Duration::from_secs(600);
@@ -56,7 +58,7 @@ struct Miss {
     is_gone: bool,
 }
 
-/// What all drives together have of a payload.
+/// Whether enough shards of a payload remain on all drives together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Left {
     Enough,
@@ -137,7 +139,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         })
     }
 
-    /// Decides a map anew where records were found without enough shards under the present one.
+    /// Renews the map if records were found without enough shards under the current one.
     pub async fn fence_writers_of_the_lost(&self, set: SetIndex) -> Result<()> {
         let epoch = self.map(set).epoch;
         let needed = self.missed().borrow().any_since(set, epoch);
@@ -226,9 +228,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             set = set.0,
             ?key,
             version = %record.version(),
-            "payload is lost: fewer shards are left than it needs, and the drives that held the \
-             others were replaced. The key answers 503 until it is written again or deleted, or one \
-             of these drives is put back"
+            "object data is lost: too few shards remain, and the drives that held the others \
+             were replaced. The key returns 503 until it is overwritten or deleted, or one of \
+             those drives is put back"
         );
         let lost = lost_record(&record, OperationId(self.runtime().random_u128()));
         let lost = described_anew(key, slot, lost);
@@ -261,7 +263,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let version = found.version();
         let found = described_anew(key, slot, found);
         self.write_after(set, key, found, read.found().clone(), wish).await?;
-        tracing::warn!(set = set.0, ?key, %version, "a version that was lost has turned up again");
+        tracing::warn!(set = set.0, ?key, %version, "a lost version is readable again");
         Ok(true)
     }
 
@@ -291,7 +293,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let (store, key) = (self.clone(), key.clone());
         self.runtime().spawn(async move {
             if let Err(error) = store.settle_key(set, &key).await {
-                tracing::debug!(set = set.0, ?key, %error, "a lost version was not taken back yet");
+                tracing::debug!(set = set.0, ?key, %error, "a lost version is not restored yet");
             }
         });
         Ok(found)

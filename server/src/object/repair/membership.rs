@@ -1,10 +1,10 @@
-//! Who is in a set: maps of a set, decided like any other value, one epoch after the other.
+//! Membership of an erasure set. Its map is decided like any other value, one epoch at a time.
 //!
-//! A drive that takes the place of one that is gone joins as a member that does not vote, whether it is blank
-//! or stood there before. Once the map that says so is durable on W drives, every later decision has its W
-//! drives without help of the one that is gone. A full compare then brings every key that R voting drives know
-//! to the newcomer ([`super::refill`]); only after that a next map lets it vote. An empty repair queue proves
-//! nothing; the compare does.
+//! A replacement drive joins as a non-voting learner, whether it is empty or a former member. Once
+//! that map is durable on W drives, every later decision reaches its quorum without the replaced
+//! drive. A full comparison then copies every key known to R voting drives to the learner, and only
+//! then does a further map let it vote. An empty heal queue does not prove that the learner is
+//! complete; the comparison does.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use crate::object::store::Store;
 /// What the names of the registers of maps begin with.
 pub(in crate::object) const MAPS: &str = "map/";
 
-/// How many drives of a set are there, and how many have to be.
+/// How many drives of a set are online, and how many are required.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Muster {
     /// Drives that do not answer, do not vote, or are damaged: what only these hold cannot be relied on.
@@ -41,7 +41,7 @@ pub struct Muster {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Asks all drives of a set whether they are there, and whether they vote.
+    /// Polls all drives of a set for whether they are online and voting.
     pub async fn muster(&self, set: SetIndex) -> Muster {
         let drives = DriveSet::all(self.drive_count(set)).iter();
         let requests = drives.map(|drive| (drive, Request::Status)).collect();
@@ -115,8 +115,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.install(set, &map).await.map(drop)
     }
 
-    /// Decides a map in which `drive`, not voting, has the place `position`. What stands there now is
-    /// no voting drive any more, whatever the present map says: it may accept that map, and no more.
+    /// Decides a map with `drive` as a learner at `position`. The drive now at that position no
+    /// longer counts as voting, regardless of the current map: it may only accept the new map.
     pub async fn join(
         &self,
         set: SetIndex,
@@ -172,7 +172,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             }
         }
         let short_by = (needed - done.len()) as u32;
-        Err(Error::Unavailable { set, action: "change its map", short_by })
+        Err(Error::Unavailable { set, action: "update its membership", short_by })
     }
 
     /// Brings the present map to `drives`, which have an older one and are needed now. Upkeep would take seconds.
@@ -187,7 +187,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 drive = drive.0,
                 epoch = map.epoch.0,
                 ?reply,
-                "map brought"
+                "set map sent to drive"
             );
         }
     }
@@ -205,7 +205,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.install(set, &map).await.map(drop)
     }
 
-    /// Gives the set its first generation. Every node has to know what that is.
+    /// Gives the set its first generation. Every node must support generations.
     pub async fn begin_generations(&self, set: SetIndex) -> Result<()> {
         let begin = |map: &mut SetMap| {
             map.generation = map.generation.max(1);
@@ -243,13 +243,14 @@ fn have_stayed(before: &[Member], now: &[Member]) -> bool {
     before.iter().zip(now).all(|(was, is)| was.drive == is.drive && (is.voting || !was.voting))
 }
 
-/// The id of who proposes a map. Its lowest bits tell which drives it does not take for voting ones.
+/// The id of a map's proposer. Its lowest bits mark the drives that the proposer treats as
+/// non-voting.
 pub(crate) fn proposer_of_map(random: u64, voting: DriveSet) -> u64 {
     let all = random | ((1 << SET_DRIVES_MAX) - 1);
     voting.iter().fold(all, |id, drive| id & !(1 << drive.0))
 }
 
-/// Whether who proposes a map at `ballot` takes what stands at `position` for a voting drive.
+/// Whether the proposer of a map at `ballot` treats the drive at `position` as voting.
 pub fn is_taken_for_voting(ballot: Ballot, position: DriveIndex) -> bool {
     ballot.proposer >> position.0 & 1 == 0
 }

@@ -4,8 +4,9 @@
 //! For the lost keys this does what [`super::membership`] does for a new drive. A newer map ends every ballot in which the
 //! drive took part, and only voting drives that have installed that map are asked.
 //!
-//! Half of a set's drives can read every key, but cannot decide a map. If the other half is damaged, one of those gives up its
-//! vote. As a newcomer it completes the write quorum, and the others rebuild their indexes as usual.
+//! Half of a set's drives can read every key, but cannot decide a map. If the other half is
+//! damaged, one of those gives up its vote. As a learner it completes the write quorum, and the
+//! others rebuild their indexes as usual.
 
 use std::collections::{BTreeMap, BTreeSet};
 

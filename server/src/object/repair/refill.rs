@@ -1,9 +1,9 @@
-//! Filling a drive that takes the place of another, so that it may vote ([`super::membership`]): a full compare
-//! brings it every key that R voting drives know.
+//! Heals a replacement drive so that it can vote ([`super::membership`]). A full comparison copies
+//! every key known to R voting drives.
 //!
-//! Most keys are at rest on all of these drives. Such a key is handed on as one of them has it, which costs three
-//! messages to one drive each and what its shard takes to rebuild. Any other key is settled, which asks
-//! all drives of the set again and again.
+//! Most keys are settled on all of those drives. Such a key is copied from one of them, at the cost
+//! of three single-drive messages and the shard rebuild. Any other key goes through settling, which
+//! takes several rounds to all drives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,7 +32,7 @@ const LACKING_MAX: usize = 1_000;
 const LOOK_AGAIN_FOR: Duration = Duration::from_secs(20);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// How far a full compare has come.
+/// The progress of a full comparison.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Compared {
     /// Keys that were not at rest on the newcomer and all others, and are now, but for those lacking.
@@ -48,7 +48,7 @@ struct AtRest {
     seen: u32,
 }
 
-/// How far the newcomer has come with a key.
+/// The progress of copying one key to the learner.
 enum Handed {
     /// It has everything.
     Entirely,
@@ -59,12 +59,12 @@ enum Handed {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Looks at every key that R voting drives know, and brings those to every drive that answers that are
-    /// not at rest on all of these and the newcomer.
+    /// Scans every key known to R voting drives. Keys that are not settled on all of those and the
+    /// learner are healed on every responding drive.
     ///
-    /// A key that the newcomer lacks something of, because it is being written, or a drive did not answer
-    /// just then, is looked at again before the end: under load there are always some, and to begin anew
-    /// for them would never end.
+    /// A key that stays incomplete on the learner, because it is being written or a drive did not
+    /// reply, is retried before the end. Under load such keys always exist, so restarting the scan
+    /// for them would never finish.
     pub async fn compare(&self, set: SetIndex, newcomer: DriveIndex) -> Result<Compared> {
         let mut compared = Compared::default();
         let mut lacking = Vec::new();
@@ -230,7 +230,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             };
             // Unreadable, or drives do not answer: it keeps the newcomer waiting.
             let is_there = brought.unwrap_or_else(|error| {
-                tracing::debug!(set = set.0, %error, "a key is not brought to a new drive yet");
+                tracing::debug!(set = set.0, %error, "a key is not healed onto the new drive yet");
                 false
             });
             (!is_there).then_some(key)

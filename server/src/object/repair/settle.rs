@@ -1,4 +1,4 @@
-//! Bringing records to rest: decided, certified, and every shard durable on every drive.
+//! Settles records: makes them decided and certified, with every shard durable on every drive.
 //!
 //! This is the one mechanism behind certificate spreading, repair and catch-up. Every drive keeps the
 //! set of its unsettled keys; the owner core of a set walks the union of them and settles key by key.
@@ -28,7 +28,7 @@ const ORPHANS_PAGE: u32 = 256;
 /// Times that a key is looked at again after something pending was ended.
 const ATTEMPTS: u32 = 16;
 
-/// What became of one key.
+/// The result of settling one key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Settled {
     /// Every drive of the set has its record and its shards.
@@ -58,7 +58,7 @@ fn concurrency_at(response: Duration) -> usize {
     (scaled as usize).clamp(IN_FLIGHT, HEALING_CONCURRENCY_MAX)
 }
 
-/// What became of the shards of a record.
+/// The result of healing a record's shards.
 pub(in crate::object) struct Completed {
     /// Drives that have everything.
     pub drives: DriveSet,
@@ -68,7 +68,7 @@ pub(in crate::object) struct Completed {
     pub is_full: bool,
 }
 
-/// What drives say of the shards that they should have.
+/// The shards that drives report as missing.
 struct Missing {
     /// The drives that said so, each complete once it has what it lacks.
     complete: BTreeSet<DriveIndex>,
@@ -77,7 +77,7 @@ struct Missing {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Settles one key as far as the drives that answer allow, whoever has come upon it.
+    /// Settles one key as far as the responding drives allow. Works in any key scope.
     pub async fn settle_key(&self, set: SetIndex, key: &Key) -> Result<Settled> {
         let store = self.for_records();
         let settled = match store.settle_head(set, key).await {
@@ -168,7 +168,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 self.voting_drives(set).iter().filter(|drive| !digests.contains_key(drive));
             let short_by = silent.count() as u32;
             if short_by > 0 {
-                return Err(Error::Unavailable { set, action: "end what is pending", short_by });
+                return Err(Error::Unavailable { set, action: "resolve pending writes", short_by });
             }
             if !self.end_vain_proposals(set, key, head.as_ref(), &digests).await? {
                 return Ok(());
@@ -240,7 +240,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 Reply::Accepted { .. } => drop(knowing.insert(drive)),
                 Reply::Refused { refusal: Refusal::NewEpoch(_), .. } => behind = true,
                 Reply::Refused { refusal: Refusal::OldEpoch(map), .. } => self.learn_map(set, *map),
-                _ => tracing::debug!(set = set.0, drive = drive.0, ?reply, "drive did not learn"),
+                _ => tracing::debug!(
+                    set = set.0,
+                    drive = drive.0,
+                    ?reply,
+                    "drive did not store the decided record"
+                ),
             }
         }
         // The node of a drive that missed a map may not know of it either. It learns the next time.
@@ -349,7 +354,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         missing
     }
 
-    /// What `drive` has staged and no record of it names.
+    /// The payloads staged on `drive` that none of its records references.
     pub async fn orphans(&self, set: SetIndex, drive: DriveIndex) -> Result<Vec<Orphan>> {
         let mut orphans: Vec<Orphan> = Vec::new();
         loop {
@@ -357,7 +362,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             let request = Request::Orphans { after, limit: ORPHANS_PAGE };
             let mut replies = self.mailbox().send(set, vec![(drive, request)]);
             let Some((_, Reply::Orphans { entries, more })) = replies.next().await else {
-                return Err(Error::Unavailable { set, action: "tell of orphans", short_by: 1 });
+                return Err(Error::Unavailable {
+                    set,
+                    action: "list orphaned shards",
+                    short_by: 1,
+                });
             };
             orphans.extend(entries);
             if !more {
@@ -366,7 +375,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
     }
 
-    /// Whether anything needs what an operation has staged that nobody seems to work on, once its key is settled.
+    /// Whether the payload of an apparently abandoned operation is still needed once its key is
+    /// settled.
     pub async fn is_needed(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
         match self.settle_key(set, &orphan.key).await {
             // It may be orphans that take the room.
@@ -383,7 +393,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
     }
 
-    /// Whether a version of the orphan's object is lost: it may have listed what nobody can tell now.
+    /// Whether a version of the orphan's object is lost, in which case it may have referenced the
+    /// orphan.
     pub async fn may_be_of_lost(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
         let key = &orphan.key;
         let object = match key.space() {
@@ -401,9 +412,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             && !self.payloads_archived_among(home, &object, &BTreeSet::new()).await?.1)
     }
 
-    /// Frees a payload that was staged on `drives` by an operation that nobody works on any more, unless
-    /// it turns out to be decided. Returns how many drives are rid of it. Should its writer be at it
-    /// after all, that costs a PUT its acknowledgement, which asks for the shards again.
+    /// Frees a payload that an abandoned operation staged on `drives`, unless its record turns out
+    /// to be decided. Returns the number of drives that no longer hold it. If the writer is still
+    /// active, its PUT fails, because the acknowledgement checks the shards again.
     pub async fn free_orphan(
         &self,
         set: SetIndex,

@@ -1,12 +1,13 @@
-//! Watermarks, by which a drive that went back in time is recognised.
+//! Watermarks, which detect a drive that was rolled back to an earlier state.
 //!
 //! Each position of a set has a counter, stored as the slot of a system key. The drive at that position raises it while
 //! its contents change: durably on itself first, then on the other drives. The record follows from the position and the
 //! slot, so it needs no ballot.
 //!
-//! Invariant: no drive has a higher watermark of a position than the drive at that position once had. So a voting drive
-//! whose own watermark is lower than another drive's copy has lost writes. And a drive that lacks a watermark which its
-//! own drive knows to be settled has lost writes too. `node/host/rollback.rs` acts on both.
+//! Invariant: no drive has a higher watermark of a position than the drive at that position once
+//! had. So a voting drive whose own watermark is lower than another drive's copy has lost writes.
+//! So has a drive that lacks a watermark which the originating drive knows to be settled. The drive
+//! supervisor acts on both.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

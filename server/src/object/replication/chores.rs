@@ -1,9 +1,10 @@
-//! What replication has to do that no version can stand for: telling of a removal, and going through the versions that
-//! were there before the rules. Each chore is a key of the system with its bucket's incarnation, and has replication
-//! pending, so drives tell of it as they do of versions.
+//! Replication tasks that no version's record can hold: replicating a version's deletion, and
+//! scanning versions that predate the rules. Each task is a system key that includes the bucket's
+//! incarnation and is marked as pending replication, so drives list it like a pending version.
 //!
-//! Invariant: the chore of a removal is durable before the version goes. It says that a client has asked for that, not
-//! that it happened. A site that may have sent a version to another tells that one of its removal, whoever has asked.
+//! Invariant: a deletion's task is durable before the version is deleted. It records that the
+//! deletion was requested, not that it happened. A site that may have sent a version to another
+//! site also sends it the deletion, whatever its origin.
 
 use basalt_engine::record::{Annex, Fields, Kind, Pending, Record};
 use basalt_engine::seam::Runtime;
@@ -41,7 +42,7 @@ const NAMING_TAKES_MS: u64 = 10 * 60 * 1000;
 /// Between a walk that has skipped versions and the next one.
 const REPEAT_AFTER_MS: u64 = 60 * 1000;
 
-/// The removal of a version, of which targets are to hear.
+/// A version deletion that is pending replication.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OwedRemoval {
     pub key: String,
@@ -52,7 +53,7 @@ pub struct OwedRemoval {
     pub asked_ms: u64,
 }
 
-/// Behind which version of which key the catching up goes on.
+/// The key and version after which the scan of existing versions resumes.
 type Bookmark = Option<(String, String)>;
 
 /// The bookmark of a walk that has skipped versions, and is repeated after its end. An empty key stands for the pause
@@ -129,8 +130,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(read.live().and_then(|record| serde_json::from_slice(&record.metadata()).ok()))
     }
 
-    /// Whether the version is gone. Where the removal `is_for_sites`, one that they have sent here once more goes again, unless it
-    /// is protected by now. To any other store it may have come back on purpose.
+    /// Whether the version is deleted. If the deletion `is_for_sites` and a site has replicated the
+    /// version here again, it is deleted again unless it is now under retention or legal hold. With
+    /// other targets it may have been restored on purpose.
     pub async fn has_removed(
         &self,
         bucket: &Bucket,
@@ -161,7 +163,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             bucket = bucket.name,
             key = removal.key,
             version = removal.name,
-            "a version that a client has removed was sent again by a site, and is removed again"
+            "a site replicated a version that a client had deleted; deleting it again"
         );
         Ok(true)
     }
@@ -171,7 +173,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(chores.next(self).await?.is_some())
     }
 
-    /// Says what is `left` of it; it ends when nobody is owed.
+    /// Stores what is `left` of a deletion task. The task ends when no target is pending.
     pub async fn note_removal(
         &self,
         bucket: &Bucket,
@@ -192,13 +194,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.set_chore(chore_key(bucket, CATCHING_UP), Some(&awaited)).await
     }
 
-    /// Whether there may be versions that do not say yet that they are owed.
+    /// Whether some existing versions may not be marked as pending yet.
     pub async fn is_catching_up(&self, bucket: &Bucket) -> Result<bool> {
         let key = chore_key(bucket.incarnation, CATCHING_UP);
         Ok(bucket.replication.is_some() && self.read_key(SYSTEM_SET, &key).await?.live().is_some())
     }
 
-    /// Has the next page of versions note what they owe by rules that came after them. Answers whether it can go on.
+    /// Marks the next page of existing versions as pending under rules that are newer than they
+    /// are. Returns whether the scan can continue.
     pub async fn catch_up_with_rules(&self, bucket: &Bucket) -> Result<bool> {
         let key = chore_key(bucket.incarnation, CATCHING_UP);
         let before = self.read_key(SYSTEM_SET, &key).await?;

@@ -1,7 +1,7 @@
-//! Finding what is owed, and noting that it has arrived.
+//! Finds pending replication and records its completion.
 //!
-//! What drives say is pending only proposes: each key is then read as any other. Invariant: a debt ends only for the
-//! very record that was sent, so a change that came meanwhile is still owed.
+//! The drives' lists only yield candidates; each key is then read normally. Invariant: the pending
+//! state is cleared only for the exact record that was sent, so a concurrent change stays pending.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -33,7 +33,7 @@ const FEW_SLOTS: u32 = 32;
 /// Of one key, the oldest so many are told at once.
 const DEBTS_MAX: usize = 1000;
 
-/// A version that is owed.
+/// A version that is pending replication.
 #[derive(Clone, Debug)]
 pub struct Debt {
     pub name: VersionName,
@@ -79,7 +79,7 @@ pub enum Subject {
     CatchingUp,
 }
 
-/// Something of which a drive says that it is pending. Whatever is written of it makes it another one.
+/// An item that a drive lists as pending. Any write to the item yields a different value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Owing {
     pub bucket: Incarnation,
@@ -102,7 +102,8 @@ impl Owing {
     }
 }
 
-/// Goes round what is pending. Buckets take turns page by page, so that none waits for the backlog of another.
+/// Scans pending replication. Buckets take turns page by page, so one bucket's backlog does not
+/// delay another.
 #[derive(Default)]
 pub struct Sweep {
     /// Where each stretch goes on that has more than a page, by its set and its end.
@@ -184,7 +185,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         (keys, bound.is_some(), heard)
     }
 
-    /// About how many versions and removals of the bucket are owed; counting ends beyond `enough`.
+    /// The approximate number of pending versions and deletions in the bucket. Counting stops above
+    /// `enough`.
     pub async fn backlog(&self, bucket: &Bucket, enough: usize) -> usize {
         let mut count = 0;
         for set in self.sets() {
@@ -202,14 +204,14 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         count
     }
 
-    /// The versions of a key that are owed, the oldest first. One may be among them that was just removed.
+    /// A key's pending versions, oldest first. They may include a version that was just deleted.
     pub async fn debts(&self, bucket: &Bucket, key: &Bytes) -> Result<Vec<Debt>> {
         let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
         let find = async |home: Home<M, R>| home.debts_at_home(&object).await;
         self.at_home_to_write(&bucket.name, key, find).await
     }
 
-    /// Notes what became of a debt: who has got the version, and who is owed it no more though it has not.
+    /// Records which targets have received the version, and which no longer need it.
     pub async fn note_debt(
         &self,
         (bucket, key): (&Bucket, &Bytes),

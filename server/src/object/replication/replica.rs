@@ -1,7 +1,8 @@
-//! Versions that come from another store: they keep the id and the time that they have there.
+//! Stores incoming replicas, which keep their source's version id and modification time.
 //!
-//! Invariants: no replica takes the place of a version, and none is owed to anybody for having come. What comes twice is
-//! there once. Protection changes, and versions are removed, only as they may for who cannot bypass a retention.
+//! Invariants: a replica never replaces a version, and receiving one creates no pending
+//! replication. A duplicate is stored once. Deletions and changes of retention or legal hold follow
+//! the rules for a caller that cannot bypass retention.
 
 use basalt_engine::record::{
     Annex, Fields, GivenId, Kind, Lineage, Protection, Record, Retention, RetentionMode,
@@ -32,7 +33,7 @@ use crate::object::version::{
 const RACES_MAX: u32 = 64;
 const ID_IS_TAKEN: Error = Error::InvalidAnnex("another version of the key has that id");
 
-/// What a replica keeps of the version that it is made of.
+/// The attributes that a replica keeps from its source version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Original {
     pub id: GivenId,
@@ -47,7 +48,7 @@ impl Original {
     }
 }
 
-/// What another store says anew of a version. What it does not say stays.
+/// A metadata update from the source. Omitted fields are unchanged.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Amendment {
     pub tags: Option<Tags>,
@@ -72,7 +73,7 @@ impl Amendment {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// As [`Self::put_annexed`]. `None`: it is there already, and the body may be unread.
+    /// As [`Self::put_annexed`]. Returns `None` if the replica exists; the body may then be unread.
     pub async fn put_replica(
         &self,
         put: Put,
@@ -148,7 +149,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(Deleted { version: Some(name), marker: true, was_absent: was_there })
     }
 
-    /// Removes a version because another store has.
+    /// Applies a replicated version deletion.
     pub async fn remove_replica(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
         let found = self.bucket(bucket).await?;
         let deleted = self.delete_in(&found, deletion, Deleter::OtherStore).await?;

@@ -1,7 +1,8 @@
-//! The tab of a version: whether it is a replica, which targets have it, and which are owed it. It rests among the
-//! metadata of its record, as `docs/internals/format.md` says.
+//! A version's replication status: whether it is a replica, which targets have it, and which are
+//! pending. It is stored in the record's metadata (`docs/internals/format.md`).
 //!
-//! Invariant: a record has replication pending exactly while its tab names a target that is owed.
+//! Invariant: a record is marked as pending replication exactly while its status names a pending
+//! target.
 
 use basalt_engine::record::{Fields, GivenId, Pending};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Reading what is on a tier: of each parcel the packages that are needed, each verified.
+//! Reads tiered data, fetching and verifying only the encrypted chunks needed from each tier chunk.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -63,7 +63,7 @@ impl Fetching {
 }
 
 fn altered(stub: &Stub) -> Error {
-    let reason = format!("it gives back other bytes than it was given, in {:032x}.*", stub.id.0);
+    let reason = format!("it returned corrupt data in {:032x}.*", stub.id.0);
     Error::Tier { tier: stub.tier.clone(), reason }
 }
 

@@ -1,5 +1,5 @@
-//! Tells a tier that is down from one that refuses a single object. A pass or sweep leaves the first alone until its next
-//! walk, and goes on with the second.
+//! Distinguishes a tier outage from the failure of a single object. A lifecycle pass or sweep skips
+//! an offline tier until its next scan, but continues after a single failure.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

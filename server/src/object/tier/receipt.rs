@@ -1,5 +1,6 @@
-//! What the store remembers of parcels apart from their version, which may go at any time: a value for each record that a
-//! transition was begun from. All attempts from one record go by its receipt, and so send the very same bytes.
+//! Tier references, which track tier chunks independently of their version, since that may be
+//! deleted at any time. There is one system value for each record whose transition has started. All
+//! attempts for a record use the same reference and so send identical bytes.
 
 use basalt_engine::units::{Incarnation, OperationId};
 use bytes::{Buf, BufMut, Bytes};

@@ -1,8 +1,8 @@
-//! What a record says in the place of payloads that are on a tier. It stands in the annex, which no change of a version
-//! loses. Byte by byte in `docs/internals/format.md`, "Tiers".
+//! The stub that replaces a record's payloads after a transition. It is stored in the record
+//! extension, which every update of a version preserves. See `docs/internals/format.md`, "Tiers".
 //!
-//! The payloads as they were stored, and behind them their manifest where they were several, are one row of packages under a
-//! key of its own. That is cut into parcels.
+//! The stored payloads, followed by their manifest if there are several, form one encrypted stream
+//! with its own key. That stream is split into tier chunks.
 
 use aws_lc_rs::aead::LessSafeKey;
 use basalt_engine::record::{Annex, Transform};

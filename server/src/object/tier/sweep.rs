@@ -1,7 +1,8 @@
-//! A walk over the receipts, a page at a time: it removes the parcels that no version needs, and counts the others.
+//! Scans tier references page by page, deleting unneeded tier chunks and counting the rest.
 //!
-//! Invariant: parcels go only when a read of their version's key has shown that it has neither their stub nor the record that
-//! they were made from. A transition follows that record and no other, so no version will ever need them.
+//! Invariant: chunks are deleted only after a read of the version's key finds neither their stub
+//! nor their source record. A transition can only follow that record, so no version will ever need
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ const REMOVALS_IN_FLIGHT: usize = 4;
 /// The value with what the last whole sweep has counted.
 const USAGE: &str = "tier-usage/all";
 
-/// What a tier has.
+/// The usage of a tier.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TierUsage {
     pub bytes: u64,
@@ -55,7 +56,7 @@ enum Need {
 }
 
 impl<M: Mailbox, R: Runtime> Sweep<M, R> {
-    /// `None` where there is nothing to sweep or to count anew.
+    /// Starts a sweep. Returns `None` if there is nothing to sweep or recount.
     pub async fn begin(store: &Store<M, R>) -> Result<Option<Self>> {
         let has_receipts = Self::of_all(store).receipts.next(store).await?.is_some();
         let is_due = has_receipts || !store.tier_usage().await?.is_empty();
@@ -72,7 +73,8 @@ impl<M: Mailbox, R: Runtime> Sweep<M, R> {
         Self { store: store.clone(), receipts: store.each_value(folder), usage, outages }
     }
 
-    /// Answers whether that was the last page. After a failure the sweep is not to be used any more.
+    /// Processes one page and returns whether it was the last. The sweep must not be used after an
+    /// error.
     pub async fn step(&mut self) -> Result<bool> {
         let mut page = Vec::new();
         while page.len() < PAGE
@@ -99,7 +101,7 @@ impl<M: Mailbox, R: Runtime> Sweep<M, R> {
                         tracing::warn!(
                             tier,
                             reason,
-                            "what was deleted stays on a tier; it is tried again"
+                            "could not remove deleted data from a tier; the next sweep retries"
                         );
                     }
                 }
@@ -141,13 +143,14 @@ impl<M: Mailbox, R: Runtime> Sweep<M, R> {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// By the name of each tier that has something, as the last sweep has counted it.
+    /// The usage of each non-empty tier by name, as of the last sweep.
     pub async fn tier_usage(&self) -> Result<BTreeMap<String, TierUsage>> {
         let counted = self.value(USAGE).await?;
         Ok(counted.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
     }
 
-    /// Whether a version is on the tier, or on its way there. What is neither is removed first.
+    /// Whether any version is on the tier or in transition to it. Deletes unneeded tier chunks
+    /// first.
     pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
         let mut sweep = Sweep::of(self, &receipt::folder_of(tier));
         while let Some((_, bytes)) = sweep.receipts.next(self).await? {

@@ -1,4 +1,5 @@
-//! Transitions and the sweep over simulated drives, with a tier in memory that fails, alters and takes its time.
+//! Tests of transitions and the sweep on simulated drives, with an in-memory tier that fails,
+//! corrupts data and delays.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

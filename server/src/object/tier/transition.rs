@@ -1,5 +1,6 @@
-//! A version's way to a tier, from top to bottom: the receipt, the parcels, a look at the last one, the record with the stub.
-//! It may stop anywhere, and several may be under way at once.
+//! Transitions a version to a tier: store the tier reference, upload the chunks, check the last
+//! one, then decide the record with the stub. A transition can stop at any point, and several can
+//! run concurrently.
 
 use basalt_engine::record::{Fields, Layout, PayloadForm};
 use basalt_engine::seam::Runtime;
@@ -143,7 +144,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 }
 
-/// Makes the parcels of a stub, and sends each when it is full.
+/// Builds a stub's tier chunks and uploads each when it is full.
 struct Parcels<'a, M: Mailbox, R: Runtime> {
     store: &'a Store<M, R>,
     stub: &'a Stub,

@@ -1,4 +1,4 @@
-//! The record of the object that the parts of an upload make.
+//! Builds an object's record from the parts of a multipart upload.
 //!
 //! Invariant: payloads are not moved. The record (or its manifest) names those of the parts, whose keys then get records
 //! that say "relocated", which release without freeing.
@@ -24,7 +24,7 @@ use crate::object::repair::lost::refuse_lost;
 use crate::object::replication::note_completed;
 use crate::object::store::Store;
 
-/// What the parts of an upload become.
+/// The result of assembling an upload's parts.
 #[derive(Clone, Copy)]
 pub(super) enum Outcome<'a> {
     /// An object in parts, if these claims hold of it.

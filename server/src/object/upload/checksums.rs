@@ -1,6 +1,6 @@
-//! S3's checksums: what computes them over bytes, and those of a multipart object, which come from its
-//! parts' checksums: of all bytes where the algorithm can be combined (the CRCs), or of the parts'
-//! checksums one after the other (S3's COMPOSITE).
+//! Computes S3 checksums over bytes, and derives a multipart object's checksum from those of its
+//! parts: a full-object checksum for the CRCs, which can be combined, or a checksum of the
+//! concatenated part checksums (S3's COMPOSITE).
 //!
 //! Combining follows zlib's `crc32_combine`: the CRC of a concatenation is the first CRC multiplied
 //! by x^(8 n), n the length of the second in bytes, plus the second, modulo the polynomial.

@@ -1,7 +1,8 @@
-//! The completion of an upload. It stores the operation id and what the object will be, before the object's record is
-//! proposed.
+//! Completes a multipart upload. The operation id and the object's description are stored before
+//! the object's record is proposed.
 //!
-//! Invariant: whoever finds an upload in that state can finish it, and a repeated completion gets the same answer.
+//! Invariant: any caller that finds an upload in that state can finish it, and a repeated
+//! completion gets the same response.
 
 use basalt_engine::record::{Fields, Record};
 use basalt_engine::request::Certificate;
@@ -28,8 +29,8 @@ use crate::object::version::{is_null, must_be_kept};
 pub(super) const RACES_MAX: usize = 64;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// `claims` is what the request states of the whole object, checked against the result. Whoever meets
-    /// another completion, or an abort, answers what became of the upload.
+    /// Completes an upload and checks `claims` against the result. After a race with another
+    /// completion or an abort, it returns the upload's actual outcome.
     pub async fn complete_upload(
         &self,
         bucket: &str,

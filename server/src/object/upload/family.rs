@@ -1,9 +1,9 @@
-//! The payloads of one upload, its parts and its manifest, have ids that begin alike, so drives have them side by side.
-//! Whoever ends a record that has a manifest knows thereby where its parts are, and has them looked at soon, however
-//! many others there are.
+//! Groups the payloads of one upload (parts and manifest) under a common id prefix, so they are
+//! adjacent on drives. When a record with a manifest ends, its parts can thus be found and checked
+//! promptly, however many other payloads exist.
 //!
-//! Nothing relies on it. What is freed is decided as for any part ([`super::relocated`]), and the walk there finds
-//! what is forgotten here, and parts with other ids.
+//! This is only an optimisation. [`super::relocated`] decides what is freed, and its scan finds
+//! parts that were missed here or have other ids.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -45,7 +45,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(self.begin_upload(bucket, key, new).await?.0)
     }
 
-    /// As [`Self::create_upload`], and the envelope where the object will be encrypted.
+    /// As [`Self::create_upload`], and also returns the envelope if the object will be encrypted.
     pub async fn begin_upload(
         &self,
         bucket: &str,
@@ -77,7 +77,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok((id_text(id), upload.envelope))
     }
 
-    /// What is known of an upload that has not ended.
+    /// Describes an upload that is in progress.
     pub async fn upload(&self, bucket: &str, key: &Bytes, id: &str) -> Result<UploadInfo> {
         let (store, names) = self.upload_named(bucket, key, id).await?;
         let upload = store.visible_upload(&names).await?;
@@ -144,8 +144,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(Written { etag, version, name: None, checksums, size, modified_ms, tags, envelope })
     }
 
-    /// Ends an upload. One that is being completed is finished first: whoever is told that there is no upload finds
-    /// its object.
+    /// Aborts an upload. A completion in progress is finished first, so a client that gets "no such
+    /// upload" finds the object.
     pub async fn abort_upload(&self, bucket: &str, key: &Bytes, id: &str) -> Result<()> {
         let (store, names) = self.upload_named(bucket, key, id).await?;
         for _ in 0..RACES_MAX {

@@ -1,7 +1,8 @@
-//! What a completed upload remembers of its parts: numbers, sizes and checksums. It stands behind
-//! the checksums in the object's record, or in the manifest where there is one. Byte by byte in
-//! `docs/internals/format.md`, "Part table": algorithm (u8, 0: none), zero (u8), count (u16), then for each
-//! part its number (u16), size (u64), and checksum, whose length the algorithm gives.
+//! The part table of a completed upload: numbers, sizes and checksums. It follows the checksums in
+//! the object's record, or is in the manifest if there is one. The encoding
+//! (`docs/internals/format.md`, "Part table") is: algorithm (u8, 0: none), zero (u8), count (u16),
+//! then for each part its number (u16), size (u64) and checksum, whose length depends on the
+//! algorithm.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

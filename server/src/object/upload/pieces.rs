@@ -1,13 +1,14 @@
-//! A PUT whose size shows only at its end, as of what comes from a pipe.
+//! PUT of a body of unknown length, such as one read from a pipe.
 //!
-//! How a payload is spread depends on its size, so the body is gathered a piece at a time. One that ends within
-//! the first piece is written like any other. Of a longer one each piece becomes a part of an upload next to the
-//! key: it has a name from then on, however slowly the rest comes, and goes like any upload that nobody ends.
-//! The object that the parts make is that of a single PUT, with the ETag and the checksums of all its bytes.
+//! A payload's layout depends on its size, so the body is buffered one piece at a time. A body that
+//! fits in one piece is written normally. Otherwise each piece becomes a part of a multipart upload
+//! next to the key. It then stays referenced however slowly the rest arrives, and is cleaned up
+//! like any abandoned upload. The resulting object looks like a single PUT, with the ETag and
+//! checksums of the whole body.
 //!
-//! One piece of each such body is in memory. Its room is taken when the first bytes are at hand, and kept to the
-//! end: nobody who has begun waits for more of it. Room for the way to the drives is waited for while it is held,
-//! and never the other way round.
+//! Each body holds one piece in memory. The memory is reserved when the first bytes arrive and kept
+//! to the end, so a started body never waits for more of it. A body may wait for write admission
+//! while it holds this reservation, but never the reverse.
 
 use basalt_engine::record::{Annex, Protection};
 use basalt_engine::seam::Runtime;
@@ -37,8 +38,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.put_in_pieces_of(PIECE_BYTES, put, protection, body).await
     }
 
-    /// As [`Self::put_in_pieces`], for a caller that has reserved [`PIECE_BYTES`] elsewhere. It takes none of the room that
-    /// other such bodies wait for.
+    /// As [`Self::put_in_pieces`], for a caller that has reserved [`PIECE_BYTES`] elsewhere. It
+    /// does not use the memory budget of other such bodies.
     pub async fn put_in_reserved_pieces(
         &self,
         put: Put,
@@ -117,7 +118,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             (self.clone(), bucket.to_owned(), key.clone(), id.to_owned());
         self.runtime().spawn(async move {
             if let Err(error) = store.abort_upload(&bucket, &key, &id).await {
-                tracing::debug!(bucket, id, %error, "the pieces of a body without an end stay for now");
+                tracing::debug!(bucket, id, %error, "could not remove the parts of an incomplete PUT yet");
             }
         });
     }
@@ -169,7 +170,7 @@ impl<'a, S: Source> Pieces<'a, S> {
     }
 }
 
-/// A body that is at hand, and has still to be verified.
+/// A buffered body that is not verified yet.
 struct Gathered<'a, S: Source> {
     bytes: Whole,
     body: &'a mut S,

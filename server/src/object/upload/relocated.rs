@@ -1,11 +1,11 @@
-//! Payloads of parts that a manifest lists. Nothing on a drive says which object they belong to but the
-//! name of the part's key under which they were staged; so when the object goes, nothing frees them
-//! there. Each node walks through those on its own drives, page by page, and has those released that the
-//! object's versions, its head and its archives, do not list any more. Who ends an object does not wait
-//! for that walk ([`super::family`]). Neither has more than a page in memory.
+//! Frees the part payloads of deleted objects that had a manifest. On a drive, only the name of the
+//! part's key links such a payload to its object, so deleting the object does not free it. Each
+//! node scans these payloads on its own drives and releases those that no current or noncurrent
+//! version lists. Ending an object also triggers a check without waiting for that scan
+//! ([`super::family`]). Both hold at most one page in memory.
 //!
-//! A part's payload becomes relocated only after the object that it is part of was decided, and no other
-//! object ever lists it: once a certain read of the head does not, none will.
+//! A part's payload becomes relocated only after its object is decided, and no other object ever
+//! lists it. Once an authoritative read no longer finds it listed, no later read will.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ const PAGE_PAYLOADS: u32 = 1024;
 /// Payloads of an object that are released at the same time.
 const RELEASES_IN_FLIGHT: usize = 64;
 
-/// What a page of the walk came to.
+/// The result of one page of the scan.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Released {
     /// Shards that were freed.
@@ -46,8 +46,8 @@ pub struct Released {
 type Holders = BTreeMap<PayloadId, Vec<DriveIndex>>;
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Frees, of one page of relocated payloads on `drives` from `after` on, those that
-    /// nothing needs any more.
+    /// Frees the unreferenced payloads in one page of relocated payloads on `drives`, starting
+    /// after `after`.
     pub async fn release_relocated(
         &self,
         set: SetIndex,
@@ -109,7 +109,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
     }
 
-    /// A page of the payloads that these drives tell of, as far as all of them got, and where the next page begins.
+    /// A page of the payloads that these drives list, up to the point that all of them reached, and
+    /// the start of the next page.
     pub(crate) async fn payload_page(
         &self,
         set: SetIndex,
@@ -132,9 +133,9 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         (page, next)
     }
 
-    /// The key whose record lists `payload` in its manifest, where that was staged under the key `staged`:
-    /// the object's, or that of a version's archive. A version goes from the one to the other and stays a
-    /// while in both; the archive's is the one that lasts.
+    /// The key whose manifest lists `payload`, which was staged under `staged`: the object's key or
+    /// an archive key. A version is briefly under both while it becomes noncurrent; the archive key
+    /// is the one that lasts.
     pub async fn key_that_lists(
         &self,
         set: SetIndex,

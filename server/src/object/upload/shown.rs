@@ -1,5 +1,5 @@
-//! What an object shows that was made of parts: its ETag, its checksums, and what it remembers of the parts. What a
-//! completion states of that is checked here.
+//! Computes a multipart object's ETag, checksums and part table, and checks them against the
+//! completion request.
 
 use basalt_engine::record::{Etag, Record};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use crate::object::api::{Algorithm, Checksum, Claims, UploadChecksum};
 use crate::object::error::{Error, Result, SourceError};
 use crate::object::metadata::{decode_checksums, encode_checksums};
 
-/// A part as its record tells it.
+/// A part as described by its record.
 pub(super) struct Part {
     pub(super) number: u32,
     pub(super) record: Record,
@@ -23,7 +23,7 @@ impl Part {
     }
 }
 
-/// What the record of a completed object says beside its payloads.
+/// The attributes of a completed object, apart from its payloads.
 pub(super) struct Shown {
     pub(super) etag: Etag,
     /// As the record holds them.

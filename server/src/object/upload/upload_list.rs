@@ -1,8 +1,8 @@
-//! Listing what is under way: the uploads of a bucket, and the parts of one upload.
+//! Lists a bucket's multipart uploads and an upload's parts.
 //!
-//! Uploads are grouped into common prefixes here and not on the drives, because the ids in their
-//! keys are not for grouping. One that is being completed is listed until its object is there; completed ones are
-//! passed over until they are swept.
+//! Uploads are grouped into common prefixes here rather than on the drives, because the ids in
+//! their keys must not affect grouping. An upload that is being completed is listed until its
+//! object exists. Completed uploads are skipped until they are swept.
 
 use basalt_engine::record::Record;
 use basalt_engine::request::ListAfter;

@@ -1,9 +1,9 @@
-//! The end of uploads that nobody ends: stale ones are aborted, half-completed ones completed,
-//! completed ones forgotten, and what belongs to a bucket that is gone is removed.
+//! Cleans up abandoned multipart uploads: aborts stale ones, finishes interrupted completions, and
+//! removes completed uploads and those of deleted buckets.
 //!
-//! Every step is one that a client's request could take as well, so a sweep may stop anywhere, and
-//! several may run at once. What may go is decided from certain reads alone; the clock only decides
-//! for how long an upload may rest.
+//! A client request could take each of these steps too, so a sweep can stop at any point and
+//! several can run concurrently. Only authoritative reads decide what may be removed; the clock
+//! only limits how long an upload may be idle.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl Swept {
 }
 
 impl<M: Mailbox, R: Runtime> Store<M, R> {
-    /// Sweeps the uploads of one set that have rested for longer than `age`.
+    /// Sweeps the uploads of one set that have been idle for longer than `age`.
     pub async fn sweep_uploads(&self, set: SetIndex, age: Duration) -> Result<Swept> {
         self.assignment().await?;
         // In this order: an upload begins after its bucket.

@@ -1,7 +1,7 @@
-//! A version that is described anew: it stays what it is, with its id, its time and its payload, and its record
-//! is decided once more with one thing changed.
+//! Updates a version's metadata by deciding its record again with one change. The version keeps its
+//! id, time and payload.
 //!
-//! Invariant: a change is made to the very record that it follows, so that none undoes another.
+//! Invariant: each update is applied to the record that it directly follows, so no update is lost.
 
 use basalt_engine::record::{Fields, Kind, Layout, Record};
 use basalt_engine::request::SmallShard;
@@ -95,7 +95,7 @@ impl<M: Mailbox, R: Runtime> Home<M, R> {
             change(&mut fields, record)?;
             if !fields.fit() {
                 return Err(Error::InvalidAnnex(
-                    "the version has so much metadata that nothing more can be said of it",
+                    "the version's metadata is too large for this update",
                 ));
             }
             let copy = version.copy.clone();

@@ -1,5 +1,5 @@
-//! The annex of a version at work: what it may be given, what keeps it from being removed, and how that changes.
-//! `docs/internals/protocol.md`, "Versions", has the reasons.
+//! Validates and updates a version's record extension, and enforces retention and legal hold. See
+//! `docs/internals/protocol.md`, "Versions".
 //!
 //! Invariants: a write protects only a version with an id, and a null version is protected only in a bucket with object
 //! lock. A version whose protection was acknowledged is neither removed nor replaced while that lasts.
@@ -27,9 +27,9 @@ use crate::object::replication::tab::Tab;
 use crate::object::store::Store;
 
 const NEEDS_AN_ID: Error = Error::InvalidAnnex(
-    "only what is written while versioning is enabled is protected or given an id",
+    "retention, legal hold and explicit version ids require versioning to be enabled",
 );
-const RETAINED: Error = Error::Protected { by: "a retention that is not over" };
+const RETAINED: Error = Error::Protected { by: "an unexpired retention period" };
 const HELD: Error = Error::Protected { by: "a legal hold" };
 
 /// Fails unless a version that is written under that versioning may have the annex.
@@ -44,7 +44,7 @@ pub(in crate::object) fn check_annex(annex: &Annex, versioning: Versioning) -> R
 
 pub(in crate::object) fn name_of(id: GivenId) -> Result<VersionName> {
     let name = VersionName::parse(id.as_str()).filter(|name| *name != VersionName::Null);
-    name.ok_or(Error::InvalidAnnex("the given id is neither a UUID, nor a ULID, nor one of S3"))
+    name.ok_or(Error::InvalidAnnex("the version id is not a UUID, a ULID or an S3 version id"))
 }
 
 /// Fails while the version is protected. A retention in governance mode is nothing to who `may_govern`.
@@ -80,12 +80,12 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         versioning: Versioning,
     ) -> Result<()> {
         if !annex.is_empty() {
-            self.require_upgraded(set, "a version with an annex").await?;
+            self.require_upgraded(set, "a version with extended metadata").await?;
         }
         check_annex(annex, versioning)
     }
 
-    /// The annex of the key's object, or of that version of it.
+    /// The record extension of the current object or the given version.
     pub async fn annex(
         &self,
         bucket: &str,
@@ -95,7 +95,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Ok(self.object(bucket, key, name, false).await?.record.annex())
     }
 
-    /// Changes what protects a version. Who `may_govern` may shorten a retention in governance mode.
+    /// Changes a version's retention or legal hold. With `may_govern`, a governance-mode retention
+    /// can be shortened.
     pub async fn protect(
         &self,
         bucket: &str,
@@ -140,7 +141,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let rules = self.replication_of(&found, key).await?;
         let protect = async |home: Home<M, R>| {
-            home.require_upgraded(home.place.set, "the protection of a version").await?;
+            home.require_upgraded(home.place.set, "retention or legal hold").await?;
             if name == VersionName::Null {
                 Box::pin(home.fence_null_writers(&object)).await?;
             }
@@ -160,7 +161,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.at_home_to_write(bucket, key, protect).await
     }
 
-    /// Says that something is not pending any more of a version.
+    /// Clears a pending mark of a version.
     pub async fn mark_done(
         &self,
         bucket: &str,

@@ -1,10 +1,10 @@
-//! Versions that are not the head of their key: how they get into their archives, how they are found
-//! there, and how they end. `docs/internals/protocol.md`, "Versions", has the reasons.
+//! Stores, finds and deletes noncurrent versions, each under its own archive key. See
+//! `docs/internals/protocol.md`, "Versions".
 //!
-//! The rule kept here: before anything is proposed in the slot after a head, the head is archived if it
-//! has to be kept, and what it says is removed is ended. So nobody who recovers that slot has anything
-//! else to do. The head of the object's key comes first in every question: a version goes from there to
-//! its archive and never back.
+//! Invariant: before a proposal in the slot after a head, the head is archived if it must be kept,
+//! and any deletion that it records is carried out. Recovery of that slot therefore needs no
+//! further work. Every lookup reads the head first, because a version moves from the head to its
+//! archive key and never back.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -402,7 +402,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         // Shards and copies are where the head's record put them, and stay there.
         let archive = Which::of(slot, record).archive(key, slot.generation);
         let head = (archive_slot(slot), record.clone());
-        self.hand_on(set, archive, &head, seen, "keep the former version").await
+        self.hand_on(set, archive, &head, seen, "store the noncurrent version").await
     }
 
     /// Has a tombstone decided in the archive of a removed version: what a late writer archives stays

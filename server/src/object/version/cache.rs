@@ -1,4 +1,5 @@
-//! What a core caches about keys with many versions, so that work on one version does not go through all the others.
+//! A per-core cache for keys with many versions, so that an operation on one version does not scan
+//! the others.
 //!
 //! Only what never changes is cached: the id, time and slot of a version, and the ids that a manifest lists. A version that
 //! is found here is read from the drives before it is used. The absence of one is trusted only below a slot up to which all

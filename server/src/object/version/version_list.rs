@@ -1,13 +1,12 @@
-//! ListObjectVersions: of each set the heads of keys, page by page, and after each page the archives of
-//! the keys in it. In this order: a version goes from the head to its archive, so it is met in one or the
-//! other.
+//! ListObjectVersions. For each set it lists a page of heads, then the noncurrent versions of those
+//! keys. A version only moves from the head to its archive key, so this order cannot miss it.
 //!
-//! What is archived under a key that is no entry of the first listing is dead. Within a key the head comes
-//! first, then the archives with the newest first; the null version has a fixed place among the archives
-//! and is put where its slot belongs.
+//! Archive keys whose object key is not in the first listing are dead. Within a key the head comes
+//! first, then noncurrent versions, newest first. The null version has a fixed archive key and is
+//! sorted in by its slot.
 //!
-//! While partitions move, a set also tells of keys that are sealed. Where the newer set that has such a key
-//! did not tell of it, because it was looked at before the key came, the key gets a walk of its own.
+//! During rebalancing a set also lists keys with forwarding records. If the new set was read before
+//! such a key arrived, the key is listed separately.
 
 use std::collections::VecDeque;
 
@@ -111,7 +110,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 }
 
-/// What a walk comes to.
+/// An entry that a scan yields.
 enum Entry {
     Version {
         key: Key,
@@ -186,14 +185,14 @@ struct Walk {
     aside: Option<SetAside>,
 }
 
-/// Archives in order, the next one in view.
+/// A peekable iterator over archive keys.
 struct Archives {
     range: Range,
     /// Its object and its generation, too.
     next: Option<(Key, u32, Which, Slot, Record)>,
 }
 
-/// The key whose versions are being told.
+/// The key whose versions are being listed.
 struct OpenKey {
     key: Key,
     /// The version that is at the head, or removed: its archive says nothing.
