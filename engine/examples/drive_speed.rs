@@ -1,4 +1,4 @@
-//! How fast one core drives a file through the runtime: `drive_speed <directory> [GiB]`.
+//! Measures one core's I/O rate on a file through the runtime: `drive_speed <directory> [GiB]`.
 //!
 //! Prints operations per second, bytes per second and processor time per operation. The processor
 //! time is of the whole process (kernel workers included), so it can be compared with other tools.

@@ -1,19 +1,20 @@
-//! What one drive knows of one key, and what it answers in the slot protocol: pure state, no I/O.
+//! The acceptor of the slot protocol: one drive's state for one key. Pure state, no I/O.
 //!
-//! Slots stand in ascending order. Below the head (the highest certified slot) nothing takes part in
-//! any decision any more. Two certified records at most are kept there until the head is settled, or trimmed: the
-//! last settled one, the last whose payload is known to be whole everywhere, and the head's
-//! predecessor, so that whoever lost a race for its slot still learns who won it. Under a head that says
-//! "lost" the last settled one stays, until something is written. Everything above the head is undecided
-//! as far as this drive knows.
+//! Slots are kept in ascending order. The head is the highest certified slot. Slots above it are
+//! undecided as far as this drive knows, and slots below it take part in no decision. Until the
+//! head is settled or trimmed, at most two certified records are kept below it: the last settled
+//! one, which is the last whose payload is known to be complete on every drive, and the head's
+//! predecessor, so that a proposer that lost that slot can learn the winner. Below a `Lost` head,
+//! the last settled record stays until the next write.
 //!
-//! Invariants (I4 of docs/internals/protocol.md): the promise, the accepted ballot and the head never go back
-//! (`abandon` excepted, which forgets what can no longer be decided). A promise or an acceptance counts
-//! only once it is durable: the drive answers after that. A certificate may be lost in a crash; what
-//! it says stays true. Epochs, closing buckets and durability are the drive's business.
+//! Invariants (I4 of docs/internals/protocol.md): the promise, the accepted ballot and the head
+//! never decrease, except through `abandon`, which drops records that can no longer be decided. A
+//! promise or acceptance counts only once durable, so the drive replies after that. A crash may
+//! lose a certificate, but the decision remains true. The drive handles epochs, closing buckets and
+//! durability.
 //!
-//! `KeyState::flaw` and [`KeyState::broken_rule`] have these rules once more, apart from the steps that keep
-//! them: what breaks one is refused when it is read from a drive, and never becomes durable.
+//! `KeyState::flaw` and [`KeyState::broken_rule`] check these rules independently of the
+//! transitions. A state that violates one is rejected on read and never becomes durable.
 
 mod compact;
 
@@ -24,7 +25,7 @@ use crate::record::{Kind, Record, read_u32, read_u64};
 use crate::request::{Certificate, Digest, Refusal, SlotDigest};
 use crate::units::{Ballot, Epoch, Slot};
 
-/// What a drive knows of one slot.
+/// A drive's acceptor state for one slot.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct SlotState {
     slot: Slot,
@@ -43,16 +44,16 @@ impl SlotState {
     /// The rule that is broken where this follows `before` in the same slot.
     fn broken_rule(&self, before: &Self) -> Option<&'static str> {
         if self.promised < before.promised {
-            return Some("a promise went back");
+            return Some("the promised ballot decreased");
         }
         let (accepted, record) = before.accepted.as_ref()?;
         let Some((now, held)) = &self.accepted else {
             let may_be_decided = self.promised <= *accepted;
-            return may_be_decided.then_some("a record was forgotten that may have been decided");
+            return may_be_decided.then_some("a possibly decided record was dropped");
         };
         let is_same = held.operation() == record.operation();
         match () {
-            () if now < accepted => Some("an accepted ballot went back"),
+            () if now < accepted => Some("the accepted ballot decreased"),
             () if before.certified && !is_same => Some("a slot was decided for two records"),
             () if now == accepted && !is_same && !self.certified => {
                 Some("two records were accepted at one ballot")
@@ -67,7 +68,7 @@ impl SlotState {
     }
 }
 
-/// What one drive knows of one key.
+/// A drive's acceptor state for one key.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct KeyState {
     slots: SmallVec<[SlotState; 1]>,
@@ -125,8 +126,8 @@ impl KeyState {
         Ok(())
     }
 
-    /// Takes over a decided record, and refuses one for whose slot it knows another to be decided. Answers
-    /// whether anything changed.
+    /// Stores a decided record, unless another is known to be decided for its slot, which is an
+    /// error. Returns whether the state changed.
     pub fn learn(&mut self, slot: Slot, record: &Record) -> Result<bool, Refusal> {
         if self.certified().is_some_and(|head| head.slot >= slot) {
             let decided = self.slots.iter().find(|state| state.slot == slot && state.certified);
@@ -143,8 +144,8 @@ impl KeyState {
         Ok(true)
     }
 
-    /// Takes note that a record was decided and, with `settled`, that every drive has everything.
-    /// Answers whether anything changed: nothing does where this drive holds no such record.
+    /// Marks a record as decided and, with `settled`, as complete on every drive. Returns whether
+    /// the state changed, which it does not if this drive lacks the record.
     pub fn certify(&mut self, certificate: Certificate, settled: bool) -> bool {
         let Some(state) = self.slots.iter_mut().find(|state| state.holds(certificate)) else {
             return false;
@@ -166,7 +167,8 @@ impl KeyState {
         }
     }
 
-    /// Whether the key may be purged here by who saw it spent on all drives, with no slot above `newest`.
+    /// Whether a caller that saw the key purgeable on all drives, with no slot above `newest`, may
+    /// purge it here.
     pub fn may_be_purged(&self, newest: Slot) -> bool {
         self.is_spent() && self.slots.last().is_some_and(|last| last.slot <= newest)
     }
@@ -188,8 +190,7 @@ impl KeyState {
         below
     }
 
-    /// What this drive tells of the key: its highest certified slot and everything above. The epoch
-    /// is the drive's to fill in.
+    /// The key's highest certified slot and all slots above it. The drive fills in the epoch.
     pub fn digest(&self, generation: u32, has_shards: impl Fn(&Record) -> bool) -> Digest {
         let slots = self
             .newest()
@@ -224,8 +225,8 @@ impl KeyState {
         self.certified().map(|head| (head.slot, head.record()))
     }
 
-    /// Whether a listing must look at the key: anything but a certified tombstone with no record above.
-    /// Delete markers count where `markers` says so, seals where `seals` does.
+    /// Whether a listing must look at the key: anything but a certified tombstone with no record
+    /// above. Delete markers count where `markers` says so, forwarding records where `seals` does.
     pub fn may_be_live(&self, markers: bool, seals: bool) -> bool {
         let last = self.slots.iter().rev().find_map(|state| {
             state.accepted.as_ref().map(|(_, record)| (state.certified, record.kind()))
@@ -243,16 +244,17 @@ impl KeyState {
         self.slots.is_empty()
     }
 
-    /// The rule that is broken where this follows `before`, which was durable or may be.
+    /// The invariant, if any, that the transition from the possibly durable state `before`
+    /// violates.
     pub fn broken_rule(&self, before: &Self) -> Option<&'static str> {
         let head = self.certified().map(|head| head.slot);
         let in_slot = |was: &SlotState| match self.slots.iter().find(|now| now.slot == was.slot) {
             Some(now) => now.broken_rule(was),
             None if head > Some(was.slot) => None,
-            None => Some("a slot was forgotten that nothing supersedes"),
+            None => Some("a slot was dropped without being superseded"),
         };
         match before.certified() {
-            Some(before) if head < Some(before.slot) => Some("the head went back"),
+            Some(before) if head < Some(before.slot) => Some("the head moved to an earlier slot"),
             _ => self.flaw().or_else(|| before.slots.iter().find_map(in_slot)),
         }
     }
@@ -277,7 +279,7 @@ impl KeyState {
             }
             () if any(above_promise) => Some("a ballot was accepted above the promise"),
             () if below().any(|state| !state.certified) => Some("a slot is open below the head"),
-            () if below().count() > 2 => Some("more than two records stand below the head"),
+            () if below().count() > 2 => Some("more than two records are kept below the head"),
             () => None,
         }
     }

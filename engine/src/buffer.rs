@@ -1,14 +1,13 @@
-//! Buffers for drive I/O: owned, block-aligned, whole blocks, `Send`, so that they can be handed
-//! from core to core by pointer. One of the few homes of `unsafe`.
+//! Buffers for drive I/O: owned, block-aligned, whole blocks, and `Send`, so that cores pass them
+//! by pointer. This module uses `unsafe`.
 //!
-//! A buffer comes from the heap ([`Buffer::zeroed`], anywhere) or from the arena of a core
-//! ([`Arena::take`], the production path). Wherever a buffer of an arena is dropped, its place goes
-//! back to the arena it came from: the dropping core puts the place's number into a lock-free queue,
-//! and the home core takes it out when it next looks for room. Only the home core decides which
-//! place is free ([`slabs`]), so nothing is locked and no count is shared.
+//! A buffer comes from the heap ([`Buffer::zeroed`]) or from a core's arena ([`Arena::take`], the
+//! production path). A core that drops an arena buffer pushes its position onto a lock-free queue,
+//! which the owning core drains at its next allocation. Only the owning core tracks free space
+//! ([`slabs`]), so there is no lock or shared counter.
 //!
-//! The memory of an arena is mapped once and stays mapped for the life of the process: a buffer
-//! may outlive the core that lent it. The pages at its end go back to the kernel while nobody needs them.
+//! An arena stays mapped for the life of the process, because a buffer may outlive its core. Unused
+//! pages at the end of the arena are returned to the kernel.
 
 mod slabs;
 
@@ -112,8 +111,7 @@ impl AsRef<[u8]> for Buffer {
     }
 }
 
-/// A buffer that is not changed any more, and that several may read: the drive that writes it, and who
-/// hashes it meanwhile.
+/// An immutable buffer with several readers, such as a drive write and a concurrent hash.
 #[derive(Clone, Debug)]
 pub struct SharedBuffer(Arc<Buffer>);
 
@@ -122,7 +120,7 @@ impl SharedBuffer {
         self.0.length_blocks()
     }
 
-    /// Its bytes, which keep it.
+    /// The contents, as bytes that keep the buffer alive.
     pub fn bytes(&self) -> Bytes {
         Bytes::from_owner(self.clone())
     }
@@ -153,7 +151,7 @@ impl std::fmt::Debug for Buffer {
     }
 }
 
-/// The memory of an arena, and the way back into it from any core.
+/// An arena's memory and the queue through which any core returns buffers.
 struct Region {
     start: NonNull<u8>,
     length_bytes: usize,
@@ -225,7 +223,7 @@ struct ArenaInner {
     line: RefCell<Line>,
 }
 
-/// Those who wait for room, first come, first served.
+/// The FIFO queue of tasks waiting for a buffer.
 #[derive(Default)]
 struct Line {
     waiting: VecDeque<(u64, Waker)>,
@@ -261,10 +259,10 @@ impl Arena {
         HOME.set(Some(self.clone()));
     }
 
-    /// A buffer of `count` blocks, or `None` when the arena has no room or somebody waits for it.
+    /// A buffer of `count` blocks, or `None` when the arena has no room or other tasks are waiting.
     ///
-    /// **The content is arbitrary** (initialised memory, usually of an earlier buffer): whoever
-    /// takes a buffer overwrites all of it before it goes anywhere.
+    /// **The content is arbitrary** (initialised memory, usually of an earlier buffer): the caller
+    /// must overwrite all of it before storing or sending it.
     pub fn take(&self, count: BlockCount) -> Option<Buffer> {
         if !self.inner.line.borrow().waiting.is_empty() {
             return None;
@@ -295,7 +293,7 @@ impl Arena {
         .await
     }
 
-    /// Lets the first who waits look again. Called on the home core after `wake_home`.
+    /// Wakes the first waiter. Called on the owning core after `wake_home`.
     pub fn wake_waiting(&self) {
         let line = self.inner.line.borrow();
         if let Some((_, waker)) = line.waiting.front() {
@@ -303,7 +301,7 @@ impl Arena {
         }
     }
 
-    /// Blocks that are lent, in whole places.
+    /// Allocated blocks, rounded up to their size classes.
     pub fn lent(&self) -> BlockCount {
         self.take_in_returned();
         self.inner.slabs.borrow().taken()
@@ -358,7 +356,7 @@ impl Arena {
     }
 }
 
-/// A place in the line, left when dropped.
+/// A position in the wait queue, released on drop.
 struct PlaceInLine<'a> {
     arena: &'a Arena,
     ticket: Option<u64>,

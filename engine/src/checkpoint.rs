@@ -1,6 +1,8 @@
-//! The manifest of a checkpoint: the runs of the index ([`crate::tree::run`]), in a chain of frames, each of which
-//! begins with the place and the checksum of the next. The superblock names two such chains with the same content. What
-//! format 1 has in its stead: [`former`]. How a checkpoint is written: `drive/checkpointing.rs`.
+//! The checkpoint manifest, which lists the runs of the index ([`crate::tree::run`]).
+//!
+//! A manifest is a chain of frames, each starting with the location and checksum of the next. The
+//! superblock points to two chains with the same content. Format 1 has a different manifest,
+//! defined in a submodule.
 
 pub mod former;
 
@@ -14,7 +16,7 @@ use crate::seam::Storage;
 use crate::superblock::ManifestPlace;
 use crate::tree::run::Runs;
 
-/// How often something is read that is wrong or cannot be read: once may be the fault of the way to the drive.
+/// Read attempts for corrupt or unreadable data. A single failure may be a transport fault.
 pub const TRIES: usize = 3;
 const LINK_BYTES: usize = 24;
 
@@ -71,7 +73,7 @@ pub async fn read_copies<S: Storage>(
     }
 }
 
-/// The runs that the manifest at `first` lists, and where its frames stand.
+/// The runs that the manifest at `first` lists, and where its frames are stored.
 pub async fn read_runs<S: Storage>(
     storage: &S,
     owner: FrameOwner,

@@ -1,13 +1,13 @@
-//! Checksums of stored payload: a CRC64-NVME for each block, bound to the place it belongs to, and
-//! the form in which the checksums of a run stand beside its blocks.
+//! Checksums of stored payload: a CRC64-NVME for each block, bound to its position, and the on-disk
+//! layout of a run's checksums.
 //!
 //! **Block checksum.** CRC64-NVME of the block's 4096 bytes, XORed with a mix of payload id, shard
-//! index and the block's index within the shard. A block that is whole but stands where another
-//! belongs therefore fails like a corrupt one. The last block of a shard is padded with zeros. The
-//! copies of a payload (codec 0) all carry shard index 0, so that they are identical.
+//! index and the block's index within the shard. An intact but misplaced block therefore fails like
+//! a corrupt one. The last block of a shard is padded with zeros. The copies of a payload (codec 0)
+//! all carry shard index 0, so that they are identical.
 //!
 //! **Run.** Up to [`RUN_BLOCKS`] consecutive data blocks of a shard, preceded on the drive (and in
-//! the buffers that carry it) by one checksum block. Data block `i` of a shard therefore stands at
+//! the buffers that carry it) by one checksum block. Data block `i` of a shard is therefore at
 //! block `i + i / 256 + 1` of its extent; see [`extent_block`].
 //!
 //! **Checksum block**, little-endian:
@@ -70,7 +70,7 @@ fn block_crc(block: &[u8]) -> u64 {
     crc64(block)
 }
 
-/// The checksum of a shard (or copy) that rides in the journal.
+/// The checksum of a shard (or copy) that is stored in the journal.
 pub fn small_shard(payload: PayloadId, shard: usize, bytes: &[u8]) -> u64 {
     assert!(bytes.len() as u64 <= SMALL_SHARD_BYTES_MAX, "a small shard of {} bytes", bytes.len());
     crc64(bytes) ^ Place::new(payload, shard).mix(SMALL_SHARD_BLOCK)
@@ -89,7 +89,8 @@ pub fn seal_run(buffer: &mut Buffer, payload: PayloadId, shard: usize, run: u64)
     seal_blocks(buffer, payload, shard, run, blocks);
 }
 
-/// [`seal_run`] in steps, for who has just made the data blocks `blocks`. They come in order; the last seal the run.
+/// Incremental [`seal_run`] for the newly produced data blocks `blocks`. Blocks must come in order,
+/// and the last ones finalise the run.
 pub fn seal_blocks(
     buffer: &mut Buffer,
     payload: PayloadId,
@@ -199,10 +200,10 @@ impl<'a> RunChecksums<'a> {
     ) -> Result<Self, MalformedRun> {
         let parsed = Self::parse(block)?;
         if parsed.payload() != payload {
-            return Err(MalformedRun("another payload"));
+            return Err(MalformedRun("payload id mismatch"));
         }
         if parsed.shard() != shard || parsed.run() != run {
-            return Err(MalformedRun("another place in the payload"));
+            return Err(MalformedRun("shard or run index mismatch"));
         }
         Ok(parsed)
     }
@@ -246,12 +247,12 @@ impl std::fmt::Debug for RunChecksums<'_> {
     }
 }
 
-/// Where data block `data_block` of a shard stands in the shard's extent.
+/// Where data block `data_block` of a shard is stored in the shard's extent.
 pub const fn extent_block(data_block: u64) -> u64 {
     data_block + data_block / RUN_BLOCKS + 1
 }
 
-/// Where the checksum block of run `run` stands in the shard's extent.
+/// Where the checksum block of run `run` is stored in the shard's extent.
 pub const fn checksum_block(run: u64) -> u64 {
     run * (RUN_BLOCKS + 1)
 }

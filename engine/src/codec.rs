@@ -1,9 +1,9 @@
-//! Erasure codes: `k` data pieces and `m` parity pieces of equal length, any `k` of which give back
-//! all the others. A piece is what one shard holds of one stripe.
+//! Erasure codes: `k` data pieces and `m` parity pieces of equal length, any `k` of which
+//! reconstruct all the others. A piece is what one shard holds of one stripe.
 //!
 //! Codec numbers are stored in every record, and what a codec computes is part of the stored
 //! format: a codec never changes, it gets a successor with another number. Golden hashes in the
-//! tests hold each codec to it.
+//! tests enforce this.
 //!
 //! All slices belong to the caller. Work areas belong to the core (they are thread-local), so that
 //! a codec is a plain `&'static` anywhere.
@@ -27,7 +27,7 @@ pub const PIECE_ALIGN_BYTES: usize = 64;
 
 /// Fewer than `data_shards` pieces are at hand.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{present} pieces are present of the {needed} that are needed")]
+#[error("too few shards to decode: {present} available, {needed} needed")]
 pub struct TooFewPieces {
     pub present: usize,
     pub needed: usize,

@@ -1,4 +1,5 @@
-//! What docs/internals/format.md shows is what is written, and is understood: the page itself is read.
+//! Checks the examples in docs/internals/format.md against the encoders and decoders, by reading
+//! the page itself.
 
 mod fuzz;
 mod index;

@@ -1,18 +1,18 @@
-//! One drive: everything that can be asked of it ([`crate::request`]), made durable.
+//! One drive: serves every [`crate::request`] and makes its effects durable.
 //!
 //! Invariants:
-//! - A change is applied in memory at once and appended to the journal in the same step, without
-//!   an `await` between; so the journal holds changes in the order in which memory saw them.
-//! - A reply that depends on the state of a key is held back until the journal holds the last
-//!   change of that state. (Certificates excepted: they are true whether or not they last.)
-//! - Room in the journal is reserved before anything changes. A full journal makes requests wait
-//!   for a checkpoint; it never makes the checkpoint wait.
-//! - When a write to the journal or a flush fails, the drive is fenced: every request, waiting or
-//!   new, fails, and what memory says is never shown again. It may be opened anew.
-//! - A drive whose journal or checkpoint lost something it once held is damaged: it takes no part
-//!   in the protocol and changes nothing, but still reads out payloads and keys.
-//! - An unreadable page of the index fails the requests that need it, and no others. So the drive never votes on a key
-//!   whose state it cannot read.
+//! - A change is applied in memory and appended to the journal with no `await` in between, so
+//!   journal order equals memory order.
+//! - A reply that depends on a key's state waits until the last change to that state is durable.
+//!   Certificates are exempt: they stay true even if lost.
+//! - Journal space is reserved before any change. A full journal blocks requests until a
+//!   checkpoint, and never blocks the checkpoint.
+//! - A failed journal write or flush fences the drive: all waiting and new requests fail, and its
+//!   in-memory state is never exposed again. The drive may be reopened.
+//! - A drive whose journal or checkpoint has lost data is damaged: it does not vote or write, but
+//!   still serves reads of payloads and keys.
+//! - An unreadable index page fails only the requests that need it, so the drive never votes on a
+//!   key whose state it cannot read.
 
 mod at_once;
 mod checkpointing;
@@ -108,7 +108,7 @@ pub struct Drive<R: Runtime, S: Storage> {
     compactions: Attempts,
 }
 
-/// What the drive holds in memory.
+/// The drive's in-memory state.
 pub(crate) struct State {
     pub(crate) superblock: Superblock,
     pub(crate) index: Index,
@@ -164,7 +164,7 @@ impl State {
     }
 }
 
-/// Something that runs once at a time, in a task of its own.
+/// The state of a background job that runs at most once at a time.
 #[derive(Default)]
 struct Attempts {
     running: Cell<bool>,
@@ -202,8 +202,8 @@ impl<R: Runtime, S: Storage> Drop for Drive<R, S> {
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Whether what stands at the drive's place is still this drive: it is where it was, and its
-    /// superblock names it. It is not, once it was fenced.
+    /// Checks that the drive is still at its path and that the superblock has its id. Fails once
+    /// the drive is fenced.
     pub async fn probe(&self) -> Result<()> {
         self.journal.check()?;
         self.storage.probe().await?;
@@ -221,7 +221,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             match copies.chosen().filter(|_| copies.are_of(of)) {
                 Some(found) if found.sequence >= written => return Ok(()),
                 Some(_) => {
-                    error = Error::Unavailable { reason: "an older copy was written over it" }
+                    error = Error::Unavailable {
+                        reason: "it was overwritten with an older copy of itself",
+                    }
                 }
                 None => {}
             }
@@ -229,13 +231,14 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         Err(error)
     }
 
-    /// Whether it has format 1, and no map yet that brings it over.
+    /// Whether the drive is in format 1 and no map has triggered its upgrade yet.
     pub fn keeps_former_format(&self) -> bool {
         self.state.borrow().superblock.format == crate::format::FORMER_FORMAT
             && self.map().generation == 0
     }
 
-    /// Whether nobody has written here but this drive: its superblock is the one that it wrote last.
+    /// Whether the stored superblock is the one this drive wrote last, so no other writer has
+    /// touched it.
     pub async fn is_untouched(&self) -> Result<bool> {
         let last = || self.state.borrow().superblock.sequence;
         let before = last();
@@ -278,12 +281,12 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.checkpoints.running.get() || self.merges.running.get()
     }
 
-    /// Shards that stand here, whether or not anything names them.
+    /// The number of stored shards, referenced or not.
     pub fn payload_count(&self) -> usize {
         self.state.borrow().index.counts.totals().held as usize
     }
 
-    /// Whether a record that is here names the payload, and it is not here, or would not outlive a power cut now.
+    /// Whether a local record references the payload and the payload is missing or not yet durable.
     pub fn lacks(&self, payload: PayloadId) -> bool {
         let mut state = self.state.borrow_mut();
         if !state.index.recall_at_once(&Needs::payload(&payload)) {
@@ -295,7 +298,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         state.index.is_named(payload) && !is_durable
     }
 
-    /// Whether the payload was found to be wrong here.
+    /// Whether this drive's shard of the payload was found corrupt.
     pub fn doubts(&self, payload: PayloadId) -> bool {
         self.state.borrow().index.is_doubted(payload)
     }
@@ -357,8 +360,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     }
 
     /// Takes no more requests, writes a last checkpoint, and waits until nothing is in flight on
-    /// the storage. A drive that was fenced is closed like this too before it is opened anew: what
-    /// it had in flight must not land under the next opening.
+    /// the storage. A drive that was fenced is closed like this too before it is reopened: what it
+    /// had in flight must not land under the next opening.
     pub async fn close(self: &Rc<Self>) -> Result<()> {
         self.state.borrow_mut().closing = true;
         let closed = match self.damaged() {

@@ -1,5 +1,5 @@
-//! What can go wrong at one drive, with context as fields. Every error answers one question,
-//! [`Error::class`]: is it the caller's fault, worth trying elsewhere, or a fault of the drive?
+//! The errors of a drive, with context as fields. [`Error::class`] distinguishes caller errors,
+//! errors worth retrying elsewhere, and drive faults.
 
 use std::path::PathBuf;
 
@@ -24,22 +24,22 @@ pub enum Error {
     Unavailable { reason: &'static str },
     #[error("{operation} failed at {at:?} with errno {errno}")]
     Io { operation: &'static str, at: BlockIndex, errno: i32 },
-    #[error("flush failed with errno {errno}; the drive is fenced until it is reopened")]
+    #[error("flush failed with errno {errno}; the drive is offline until it is reopened")]
     FlushFailed { errno: i32 },
     #[error("{what} at {at:?} is corrupt")]
     Corrupt { what: &'static str, at: BlockIndex },
     /// Nothing was taken, nor will be: a drive that does not know says something else.
     #[error("the drive is full: {free_bytes} bytes free of {capacity_bytes}")]
     Full { free_bytes: u64, capacity_bytes: u64 },
-    #[error("payload {payload} is not here")]
+    #[error("payload {payload} is not on this drive")]
     PayloadMissing { payload: PayloadId },
     #[error("{path}: {reason}. {remedy}")]
     Refused { path: PathBuf, reason: String, remedy: String },
-    #[error("{path}: another process uses this drive. End it, or name other drives")]
+    #[error("{path}: another process uses this drive. Stop that process, or specify other drives")]
     InUse { path: PathBuf },
     #[error(
-        "the drive was written by a later release, in format {format}, and is left as it is. Start that \
-         release or a newer one on it"
+        "the drive was written by a later release, in format {format}, and was not modified. \
+         Start that release or a newer one on it"
     )]
     LaterFormat { format: u16 },
     #[error("{what} reached its limit of {limit}")]

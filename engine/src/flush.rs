@@ -1,5 +1,5 @@
-//! Flushes shared by all who wait for one: while one is in flight, later callers wait for the
-//! next, which covers all of them. A flush that fails ends it for good.
+//! Group flush: callers that arrive while a flush is in flight share the next one. After one
+//! failure, all further flushes fail.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -59,8 +59,8 @@ impl<R: Runtime, S: Storage> Flushes<R, S> {
     }
 }
 
-/// A write or flush that was to make something durable failed: what the drive holds is unknown. So it is not
-/// full either, even if that was the reason: who is told so counts on it that nothing was taken.
+/// Converts the failure of a durable write or flush, after which the drive's contents are unknown.
+/// The result is never `Full`, because that error promises that nothing was stored.
 pub fn as_flush_failure(error: Error) -> Error {
     match error {
         Error::Io { errno, .. } => Error::FlushFailed { errno },

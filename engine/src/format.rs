@@ -1,16 +1,13 @@
-//! What stands on a drive, byte by byte (see `docs/internals/format.md`), apart from the superblock
-//! (`superblock`), the index (`tree`), records (`record`) and checksum blocks of payload (`checksum`).
+//! The on-disk format of frames and entries (`docs/internals/format.md`). The superblock, index,
+//! records and checksum blocks have their own modules. All integers are little-endian.
 //!
-//! Everything is little-endian. There are two forms:
+//! **Frame**: a header of [`FRAME_HEADER_BYTES`] and a body, zero-padded to whole blocks. Journal
+//! batches and manifests are frames. A frame records its drive and position, so an intact but
+//! misplaced frame is rejected. Its checksums are XORed with the drive's salt, which never leaves
+//! the drive, so a client cannot write bytes that pass for a frame.
 //!
-//! **Frame**: a header of [`FRAME_HEADER_BYTES`] and a body, padded with zeros to whole blocks. A
-//! journal batch and a manifest are frames. A frame names its drive and
-//! its own position, so that one that is whole but stands elsewhere is not taken for the right one.
-//! Its checksums are XORed with the drive's salt, which never leaves the drive: no client can write
-//! bytes that pass for a frame.
-//!
-//! **Entry**: what a body holds. Entries say what is, not what changes, so that applying one twice,
-//! or an old one before a newer one, does no harm.
+//! **Entry**: an element of a body. Entries hold state rather than deltas, so applying one twice,
+//! or an old one before a newer one, is harmless.
 
 mod compact;
 mod entry;
@@ -28,9 +25,10 @@ pub use frame::{
 
 /// The format in which drives are made.
 pub const FORMAT: u16 = 3;
-/// That of a drive with several data files, and the newest that is understood. It differs in nothing else.
+/// That of a drive with several data files, and the newest that is underwas. It differs in nothing
+/// else.
 pub const SEVERAL_FILES_FORMAT: u16 = 4;
-/// It differs only in that it has no [`crate::veil`].
+/// The format that differs only in having no drive key.
 pub const UNVEILED_FORMAT: u16 = 2;
-/// That of the first release.
+/// The format of the earliest pre-release builds.
 pub const FORMER_FORMAT: u16 = 1;

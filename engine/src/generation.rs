@@ -1,11 +1,12 @@
-//! What the generation of a set's map means: in which slot a log goes on, for how long what was read may be acted on,
-//! and which drive is too old to be believed. Pure rules; `docs/internals/protocol.md`, "Purge", has the reasons.
+//! The rules for map generations: the slot in which a key's log continues, how long a read stays
+//! valid, and when a drive is too stale to trust. `docs/internals/protocol.md`, "Purge", gives the
+//! reasons.
 //!
-//! An odd generation is *steady*, an even one *turning*: on the way from the steady one before it to the one after it.
-//! Generation 0 is generation 1 for everything here.
+//! An odd generation is *steady*. An even one is *turning*: the transition between two steady ones.
+//! Generation 0 is treated as generation 1.
 //!
-//! Invariant: a log that ended in an earlier generation goes on in the same slot as that of an absent key. So it makes
-//! no difference to anybody which drives have purged it.
+//! Invariant: a log that ended in an earlier generation continues in the same slot as that of an
+//! absent key, so it does not matter which drives have purged it.
 
 use bytes::Bytes;
 
@@ -32,8 +33,9 @@ pub fn turned(generation: u32) -> u32 {
     generation + u32::from(is_turning(generation))
 }
 
-/// Whether what was seen under generation `seen` is out of date `now`. From then on nobody acts on it, and what was
-/// seen to be spent may be purged. It takes two turns, so that a write that is under way outlives one.
+/// Whether a read made under generation `seen` has expired at `now`. An expired read must not be
+/// acted on, and keys that it found purgeable may be purged. Expiry takes two generation changes,
+/// so that a write in flight survives one.
 pub fn has_expired(seen: u32, now: u32) -> bool {
     now.saturating_sub(seen.max(1)) >= 2 * TURN
 }
@@ -71,7 +73,7 @@ pub fn bridge(operation: OperationId, slot: Slot, head: Option<&(Slot, Record)>)
     })
 }
 
-/// Where a log goes on.
+/// The slot in which a key's log continues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Next {
     pub slot: Slot,
@@ -95,8 +97,8 @@ pub fn next(key: &Key, head: Option<&(Slot, Record)>, generation: u32) -> Next {
     Next { slot, needs_bridge: is_turning(generation) && slot.generation == steady }
 }
 
-/// Whether `drive`, whose map is of generation `had`, may hold what the set of `map` has ended and forgotten: it was
-/// no member during a turn, or it is a copy of a member from long ago.
+/// Whether `drive`, whose map has generation `had`, may hold keys that the erasure set of `map` has
+/// purged: it missed a generation change, or is an old copy of a member.
 pub fn is_left_behind(drive: DriveId, had: u32, map: &SetMap) -> bool {
     match map.drives.contains(&Member { drive, voting: true }) {
         true => has_expired(had, map.generation),

@@ -1,25 +1,26 @@
-//! What a drive knows: its keys and its payloads, as [`rows`] of a [`crate::tree`]. Whatever a call is about was
-//! recalled before, with no wait in between ([`memory`]).
+//! A drive's index of keys and payloads, stored as [`rows`] of a [`crate::tree`]. The caller loads
+//! the rows that a call needs beforehand, with no `await` in between ([`memory`]).
 //!
-//! Plain synchronous state; `drive` makes its changes durable and holds replies back until they
-//! are. Keys and payloads change only through [`Index::update`] and the methods below, which change in the same step
-//! all that follows from them, so that nobody ever has to go through all of them ([`audit`] does, to see that it is so):
-//! - which keys are not settled, and which have work pending;
-//! - the records that name a payload, over all keys. A record names those payloads of
-//!   which this drive holds a shard. One whose kind is `Relocated` names none: its payloads belong
-//!   to the records of another key;
-//! - the orphans: payloads that are here and named by no record, and apart from them the relocated ones:
-//!   those whose key says that they belong to another key, whose record names them elsewhere or
-//!   lists them in a manifest, and those that a manifest of their own key lists. Where that key is not at hand
-//!   they are among the orphans, until somebody asks for these;
-//! - which payloads stand in which segment;
-//! - how much there is of everything ([`counts`]).
+//! The index is synchronous state. The drive makes its changes durable and delays replies until
+//! then. Keys and payloads change only through [`Index::update`] and the methods below, which
+//! update all derived data in the same step. No operation needs a full scan, except [`audit`],
+//! which verifies the derived data:
+//! - the unsettled keys, and the keys with pending work;
+//! - the records that reference each payload, across all keys. A record references the payloads of
+//!   which this drive holds a shard. A `Relocated` record references none: its payloads belong to
+//!   another key's records;
+//! - the orphans, which are stored payloads that no record references. Relocated payloads are
+//!   tracked separately: those whose key assigns them to another key, which references them
+//!   elsewhere or through a manifest, and those that a manifest of their own key lists. If that key
+//!   is not cached, they count as orphans until the orphans are requested;
+//! - the payloads in each segment;
+//! - the totals ([`counts`]).
 //!
-//! When the last record that names a payload goes, the payload is freed if that record was decided
-//! and is superseded by one that is settled or trimmed. Otherwise (its operation lost the slot, or may still
-//! be decided in another; or the payload was relocated) it becomes an orphan, and the layer above
-//! frees it once it has proved that nothing needs it. So it does where the record may be a version
-//! that is kept in a key of its own, which this drive has not learned.
+//! When a payload's last referencing record is dropped, the payload is freed if that record was
+//! decided and is superseded by a settled or trimmed one. Otherwise (its operation lost the slot or
+//! may still be decided in another, or the payload was relocated) it becomes an orphan, which the
+//! layer above frees after proving it unused. It also becomes an orphan if the record may be a
+//! noncurrent version under a separate key that this drive has not learned.
 
 pub mod audit;
 pub mod counts;
@@ -62,7 +63,7 @@ struct KeyEntry {
     mutation: u64,
 }
 
-/// What went out of the table with a change, and has to be freed.
+/// Payloads that a change removed from the index and whose space must be freed.
 pub type Freed = Vec<(PayloadId, Held)>;
 
 /// What a change of a key did.
@@ -126,7 +127,7 @@ impl Index {
         Some(&self.keys.recalled(key).state).filter(|state| !state.is_empty())
     }
 
-    /// The mutation that a reply about `key` waits for. What is not at hand is durable.
+    /// The mutation that a reply about `key` waits for. Uncached keys are durable.
     pub fn mutation_of(&self, key: &Key) -> u64 {
         self.keys.get(key).map_or(0, |entry| entry.mutation)
     }
@@ -151,7 +152,7 @@ impl Index {
         Updated { result, changed: true, freed: self.replace(key, state) }
     }
 
-    /// The key is not there from now on. What it named becomes an orphan.
+    /// Removes the key. Its payloads become orphans.
     pub fn purge(&mut self, key: &Key) -> Freed {
         self.replace(key, KeyState::default())
     }
@@ -259,8 +260,8 @@ impl Index {
         })
     }
 
-    /// Whether the key under which `payload` was staged is at hand, and says that it belongs to another key, or that a
-    /// manifest may list it. Its archives may say so as well.
+    /// Whether the key under which `payload` was staged is cached and shows that the payload
+    /// belongs to another key or may be in a manifest. Its noncurrent versions may show this too.
     pub fn is_relocated(&self, payload: PayloadId) -> bool {
         self.held(payload).is_some_and(|held| self.is_told(held))
     }
@@ -269,14 +270,14 @@ impl Index {
         self.keys.get(&origin.key).is_some_and(|entry| tells_of(&entry.state, origin.operation))
     }
 
-    /// `payload` was relocated, as a key says that need not be at hand.
+    /// `payload` was relocated, as a key says that need not be cached.
     pub fn note_relocated(&mut self, payload: PayloadId) {
         if !self.payload(payload).is_relocated {
             self.change_payload(payload, |entry| entry.is_relocated = true);
         }
     }
 
-    /// What the keys of the archives of `key` begin with, if it may have some.
+    /// The key prefix of the noncurrent versions of `key`, if it can have any.
     pub fn archives_prefix(&self, key: &Key) -> Option<Key> {
         let has_some = |state: &KeyState| state.records().any(|record| record.lineage().is_some());
         let wanted = key.space() == Keyspace::Objects && self.key(key).is_some_and(has_some);
@@ -290,14 +291,14 @@ impl Index {
     pub fn held(&self, payload: PayloadId) -> Option<&Held> {
         self.payload(payload).held.as_ref()
     }
-    /// The payload, if it is here and was not found to be wrong.
+    /// The payload, if stored and not marked corrupt.
     pub fn sound(&self, payload: PayloadId) -> Option<&Held> {
         self.held(payload).filter(|_| !self.is_doubted(payload))
     }
     pub fn is_doubted(&self, payload: PayloadId) -> bool {
         self.doubted.contains(&payload)
     }
-    /// The payload was found to be wrong. Says whether it is here, and that is new.
+    /// Marks the payload corrupt. Returns whether it is stored and was not marked before.
     pub fn doubt(&mut self, payload: PayloadId) -> bool {
         self.held(payload).is_some() && self.doubted.insert(payload)
     }
@@ -305,7 +306,7 @@ impl Index {
         !self.payload(payload).names.is_empty()
     }
 
-    /// `payload` is here now. What was here under its name before comes back.
+    /// Records `payload` as stored and returns the entry it replaces.
     pub fn hold(&mut self, payload: PayloadId, held: Held) -> Option<Held> {
         self.doubted.remove(&payload);
         self.change_payload(payload, |entry| entry.held.replace(held))
@@ -317,7 +318,7 @@ impl Index {
         self.change_payload(payload, |entry| entry.held.take())
     }
 
-    /// The payload that mutation `mutation` put into the journal now stands at `stored`. Says
+    /// The payload that mutation `mutation` put into the journal now is stored at `stored`. Returns
     /// whether it was still there.
     pub fn repack(&mut self, payload: PayloadId, mutation: u64, stored: Stored) -> bool {
         let found = self.in_journal.get(&payload).filter(|(by, _)| *by == mutation);
@@ -329,7 +330,8 @@ impl Index {
         true
     }
 
-    /// The payload that stood at `before` now stands at `stored`. Says whether it still stood there.
+    /// The payload that was at `before` now is stored at `stored`. Returns whether it still was
+    /// there.
     pub fn move_to(&mut self, payload: PayloadId, before: &Stored, stored: Stored) -> bool {
         if self.payload(payload).stored() != Some(before) {
             return false;
@@ -356,8 +358,8 @@ impl Index {
         self.counts.set_closed(bucket, closed);
     }
 
-    /// What this drive says of `key`, but for what its map says; and the mutation that has to be durable before it
-    /// does.
+    /// The digest of `key` without the map's fields, and the mutation that must be durable before
+    /// it is sent.
     pub fn digest(&self, key: &Key) -> (Digest, u64) {
         let KeyEntry { state, mutation } = self.keys.recalled(key);
         let wait_for = Cell::new(*mutation);
@@ -410,7 +412,8 @@ impl Index {
         self.tree.freeze()
     }
 
-    /// Forgets `count` things of each kind. Says whether there are more. What is left is no index.
+    /// Drops `count` entries of each kind and returns whether more remain. The index is unusable
+    /// afterwards.
     pub fn forget(&mut self, count: usize) -> bool {
         self.keys.shrink_to((0, 0), count, |_| true)
             | self.payloads.shrink_to((0, 0), count, |_| true)

@@ -1,16 +1,18 @@
-//! The journal: a ring of batches through which every change of a drive becomes durable.
+//! The journal: a write-ahead ring of batches through which every change to a drive becomes
+//! durable.
 //!
 //! Invariants:
-//! - One write is in flight. Mutations that arrive meanwhile wait and share the next batch, so a
-//!   valid batch proves that every batch before it was durable.
-//! - Batches are numbered without gaps; a number is used again only if the batch that had it never
-//!   became valid. Mutations are numbered too, and become durable in that order.
-//! - A mutation stands in one batch, whole.
-//! - Whoever appends has reserved room before: what is appended can be written without waiting for
-//!   a checkpoint, so a checkpoint may wait for it.
-//! - What waits for room is no more than the journal holds: who comes after that is refused at once.
-//! - Blocks from `tail` to `head` are not overwritten until a checkpoint has freed them.
-//! - The first failed write ends the journal: nothing is acknowledged after it.
+//! - One write is in flight at a time. Mutations that arrive meanwhile share the next batch, so a
+//!   valid batch proves that all earlier batches were durable.
+//! - Batches are numbered without gaps. A number is reused only if its batch never became valid.
+//!   Mutations are numbered too, and become durable in that order.
+//! - A mutation never spans batches.
+//! - Callers reserve space before appending. An appended mutation never waits for a checkpoint, so
+//!   a checkpoint may wait for it.
+//! - The bytes waiting for space never exceed the journal's size. Further requests are rejected
+//!   immediately.
+//! - Blocks from `tail` to `head` are not overwritten until a checkpoint frees them.
+//! - The first failed write stops the journal, and nothing is acknowledged after it.
 
 pub mod replay;
 
@@ -89,7 +91,7 @@ impl<R: Runtime, S: Storage> Drop for Reservation<R, S> {
     }
 }
 
-/// A place in the line of those who wait for room.
+/// A position in the queue for journal space.
 pub struct InLine<'a> {
     waiting_bytes: &'a Cell<u64>,
     bytes: u64,
@@ -227,12 +229,12 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         Ok(Some(Reservation { journal: Rc::clone(self), blocks }))
     }
 
-    /// Whoever gets no room now may wait for it with what it would append, as in [`Self::try_reserve`].
+    /// Joins the queue for journal space. The sizes are as in [`Self::try_reserve`].
     pub fn stand_in_line(&self, entries: usize, bytes: usize) -> Result<InLine<'_>> {
         let bytes = (entries * ENTRY_FIXED_BYTES_MAX + bytes) as u64;
         let waiting = self.waiting_bytes.get() + bytes;
         if waiting > self.region.length.bytes() {
-            return Err(Error::Unavailable { reason: "it has more to write than it can" });
+            return Err(Error::Unavailable { reason: "its journal write queue is full" });
         }
         self.waiting_bytes.set(waiting);
         Ok(InLine { waiting_bytes: &self.waiting_bytes, bytes })
@@ -245,7 +247,7 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
     pub fn room_seen(&self) -> u64 {
         self.room.reached()
     }
-    /// Lets all who wait for room look again.
+    /// Wakes all tasks that wait for journal space.
     pub fn announce_room(&self) {
         self.room.advance(self.room.reached() + 1);
     }
@@ -323,8 +325,8 @@ impl<R: Runtime, S: Storage> Journal<R, S> {
         self.ring.borrow().writing
     }
 
-    /// Where the batch after all that are composed will stand. Every mutation in a batch before it
-    /// has been applied in memory.
+    /// Where the batch after all that are composed will be stored. Every mutation in a batch before
+    /// it has been applied in memory.
     pub fn boundary(&self) -> Boundary {
         let ring = self.ring.borrow();
         Boundary { at: ring.head, sequence: ring.sequence }

@@ -1,11 +1,11 @@
-//! Bytes at rest: one drive, and below it the seams that let one seed replay a whole run.
+//! The storage engine for one drive, and the runtime interfaces that let a seed replay a whole run.
 //!
-//! Reading order: [`units`] and [`record`] name the things; [`request`] is everything that can be
-//! asked of a drive; [`acceptor`] decides what a drive answers in the slot protocol; `drive` makes
-//! those answers durable. [`seam`] is the border to the machine: `runtime` stands behind it in
-//! production (glommio executors, an own io_uring ring), `sim` in tests.
+//! Reading order: [`units`] and [`record`] define the basic types; [`request`] defines a drive's
+//! requests; [`acceptor`] decides its replies in the slot protocol; `drive` makes them durable.
+//! [`seam`] abstracts the machine, and is implemented by `runtime` in production (glommio executors
+//! and dedicated io_uring rings) and by `sim` in tests.
 //!
-//! The engine never opens a socket for S3, never parses S3 and never knows a second drive.
+//! The engine opens no S3 socket, parses no S3 request, and handles one drive at a time.
 
 pub mod acceptor;
 pub mod buffer;

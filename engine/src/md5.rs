@@ -1,10 +1,11 @@
 //! MD5 of many streams at once. S3's ETag is an MD5, and one stream of it is a chain that no
-//! instruction set makes faster (0.7 GB/s here); the streams of several requests are independent, so
-//! their blocks are hashed side by side, one stream in each lane of a vector register.
+//! instruction set makes faster (0.7 GB/s here); the streams of several requests are independent,
+//! so their blocks are hashed side by side, one stream in each lane of a vector register.
 //!
-//! [`Streams`] belongs to one core. Bytes are pushed without being hashed and stay where they are. Who
-//! needs a stream's hash takes turns for it ([`Streams::turn`]), and the streams that hold most go along
-//! in the other lanes: a step costs the same whether one lane is filled or all. So it pays to ask late.
+//! [`Streams`] belongs to one core. Bytes are pushed without being hashed and stay where they are.
+//! A caller that needs a hash calls [`Streams::turn`], which fills the other lanes with the streams
+//! that have the most pending bytes: a step costs the same whether one lane is filled or all.
+//! Callers should therefore hash as late as possible.
 //!
 //! A stream can give the SHA-256 of its bytes too, from the same pass over them.
 //!
@@ -29,7 +30,7 @@ pub const TURN_BYTES: usize = 1 << 20;
 /// Bytes of each lane that are hashed in both ways before the next: they are still in the cache then.
 const WARM_BYTES: usize = 16 << 10;
 
-/// What a stream comes to.
+/// The final hashes of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hashes {
     pub md5: [u8; 16],
@@ -131,7 +132,7 @@ impl Streams {
         assert_eq!(meanwhile.length, 0, "nothing is pushed to a stream that is lent");
     }
 
-    /// Whether only one stream is open: nobody could go along.
+    /// Whether only one stream is open, so that no other can fill a lane.
     pub fn is_alone(&self) -> bool {
         self.streams.len() - self.free.len() == 1
     }

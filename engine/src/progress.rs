@@ -1,4 +1,4 @@
-//! A number that only grows, or fails for good, and the tasks that wait for it.
+//! A monotonic counter that tasks can wait on, and that can fail permanently.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! The value of a slot: one version of an object, a tombstone, or a system value. A record is
-//! encoded once and then travels and rests as the same bytes, so that "re-proposed byte-identical"
-//! is a comparison of bytes. Byte by byte in `docs/internals/format.md`.
+//! encoded once and then is sent and stored as the same bytes, so that "re-proposed byte-identical"
+//! is a comparison of bytes. The layout is in `docs/internals/format.md`.
 //!
 //! Invariants: a [`Record`] has passed [`Record::decode`] or came from [`Record::encode`]; its
-//! accessors therefore never fail. It is of version 2 only if it says what version 1 cannot.
+//! accessors therefore never fail. It uses version 2 only if version 1 cannot represent it.
 
 mod annex;
 mod compact;
@@ -19,18 +19,18 @@ use crate::units::{Incarnation, OperationId, Slot, VersionId};
 
 const HEADER_BYTES: usize = 96;
 const PAYLOAD_BYTES: usize = 56;
-/// Payloads that stand in a record itself; more stand in a manifest.
+/// Payloads that are stored in a record itself; more are stored in a manifest.
 pub const PAYLOADS_INLINE_MAX: usize = 16;
 /// Longest encoded record: header, payloads, checksums, and S3's metadata with room to spare. An annex comes on
 /// top, so that every record can be given one.
 pub const RECORD_BYTES_MAX: usize = 16 * 1024;
-/// What a record of kind [`Kind::Moved`] may have beyond that: it says what another one was.
+/// Extra bytes allowed for a [`Kind::Moved`] record, which describes another record.
 pub const SEAL_BYTES_MAX: usize = 64;
 
 /// Objects up to this size are stored as whole copies that travel with the record ("co-staged").
 pub const COPY_BYTES_MAX: u64 = 8 * 1024;
-/// Shards up to this size ride in the journal and are packed later; larger ones go to an extent
-/// at once.
+/// Shards up to this size are stored in the journal and are packed later; larger ones go to an
+/// extent at once.
 pub const SMALL_SHARD_BYTES_MAX: u64 = 64 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,7 +79,7 @@ impl Kind {
     }
 }
 
-/// What a record says of its key's versions, where versions are kept.
+/// A record's versioning information.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Lineage {
     /// It is the null version: it was written while none got an id.
@@ -166,7 +166,7 @@ pub struct Record(Bytes);
 pub struct Malformed(pub &'static str);
 
 impl Fields {
-    /// Whether a record can say all that.
+    /// Whether the fields fit in a record.
     pub fn fit(&self) -> bool {
         self.bytes_before_annex() <= bytes_max(self.kind as u8)
     }
@@ -361,7 +361,8 @@ impl Record {
         Annex::decode([self.0[93], self.0[94], self.0[95]], tail)
             .expect("checked when the record was made")
     }
-    /// Whether something is still to be done about it. What a seal tells of is done where its log goes on.
+    /// Whether the record has pending work. For a forwarding record, that work is done where the
+    /// log continues.
     pub fn is_pending(&self) -> bool {
         self.0[94] != 0 && self.kind() != Kind::Moved
     }

@@ -1,5 +1,5 @@
-//! Everything that can be asked of a drive, and what it answers. Both cross cores (and, once there
-//! are peers, nodes), so they are `Send` and own what they hold.
+//! The requests to a drive and their replies. Both cross cores and nodes, so they are `Send` and
+//! own their data.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub struct Certificate {
     pub operation: OperationId,
 }
 
-/// A shard (or whole copy) that is small enough to ride in the journal, with its checksum
+/// A shard (or whole copy) that is small enough to be stored in the journal, with its checksum
 /// (`checksum::small_shard`).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SmallShard {
@@ -386,7 +386,7 @@ pub struct ListPage {
     pub fingerprint: PageFingerprint,
 }
 
-/// What two drives say alike that would answer the same page.
+/// A fingerprint that is equal on drives that would return the same page.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PageFingerprint {
     /// As in [`Digest`].
@@ -443,8 +443,7 @@ pub struct ScanEntry {
     pub has_shards: bool,
 }
 
-/// What a drive holds of a range of keys. Two drives that say the same hold the same there, but for what
-/// is not settled.
+/// The hash of a drive's key range. Equal hashes mean equal contents, apart from unsettled keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RangeHash {
     /// SipHash-1-3 (key 0) of the keys that are settled, with their heads and the operations of these.
@@ -468,7 +467,7 @@ pub struct Orphan {
     pub idle: Duration,
 }
 
-/// The drives of a set and what counts among them, at one epoch.
+/// The drives of an erasure set and their voting rights, at one epoch.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct SetMap {
     pub epoch: Epoch,

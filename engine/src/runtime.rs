@@ -1,21 +1,21 @@
-//! The production backend of the seams: glommio executors, an io_uring ring of our own for each drive,
-//! sockets, signals. glommio is named here and below `runtime/`, and nowhere else.
+//! The production runtime: glommio executors, an io_uring ring of our own for each drive, sockets,
+//! signals. glommio is used here and below `runtime/`, and nowhere else.
 //!
 //! - [`cores`] starts one pinned executor per core and ends them.
-//! - [`doorbell`] is how anything outside wakes a core: completions of the ring, posts of other
-//!   cores, the watchdog.
-//! - [`ring`] and [`storage`] are drive I/O, each drive's on a thread of its own; [`aside`] is for
-//!   whatever else may block.
-//! - [`post`] is messages between cores; [`net`] is TCP, and [`spread`] gives each core its share of
-//!   connections.
-//! - [`signals`] is SIGTERM and SIGINT; [`limits`] is what the operating system must grant;
-//!   [`watchdog`] cures the one known defect of glommio that could stop a core; [`shrinking`] gives memory back.
+//! - [`doorbell`] wakes a core for external events: ring completions, messages from other cores,
+//!   the watchdog.
+//! - [`ring`] and [`storage`] are drive I/O, each drive's on a thread of its own; other blocking
+//!   calls get separate threads.
+//! - Bounded queues carry messages between cores; [`net`] is TCP, with connections balanced across
+//!   cores.
+//! - [`signals`] is SIGTERM and SIGINT; [`limits`] checks resource limits; [`watchdog`] works
+//!   around the one known defect of glommio that could stop a core; [`shrinking`] releases memory.
 //!
-//! Facts about glommio 0.9.0 that everything here leans on:
+//! Facts about glommio 0.9.0 that everything here relies on:
 //! - Its executor may park although tasks are runnable; see [`watchdog`].
-//! - It looks at sockets and timers only when no task is runnable, or when its preempt timer
-//!   fires (100 ms). A task that computes for long and yields by waking itself therefore starves
-//!   I/O. `Clock::sleep(Duration::ZERO)` is the way to yield: it lets I/O in.
+//! - It polls sockets and timers only when no task is runnable, or when its preempt timer fires
+//!   (100 ms). A task that computes for long and yields by waking itself therefore starves I/O.
+//!   `Clock::sleep(Duration::ZERO)` is the way to yield: it lets I/O in.
 //! - A panic that leaves a task ends the executor, so every task runs under `catch_unwind`; and it
 //!   neither spawns nor ends tasks as one expects. See [`tasks`].
 //! - A task may have at most 32 767 wakers at a time.

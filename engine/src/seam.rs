@@ -1,11 +1,12 @@
-//! The border to the machine: storage, clock, random, spawn, aside. Two backends stand behind it,
-//! `runtime` (glommio and io_uring) and `sim` (one thread, virtual time, one seed).
+//! The traits that abstract the machine: storage, clock, randomness, spawning and blocking calls.
+//! `runtime` implements them with glommio and io_uring, and `sim` with one thread, virtual time and
+//! a seed.
 //!
-//! Static dispatch throughout; nothing here is `Send`, because nothing leaves its core. The core
-//! mailbox is the fifth seam; it stands in `net`, which knows what is sent through it.
+//! Dispatch is static. Nothing is `Send`, because nothing leaves its core. The mailbox trait is in
+//! the `net` crate, which defines its messages.
 //!
-//! Dropping the future of a storage operation does not cancel it: the backend owns the buffer
-//! until the device is done with it.
+//! Dropping the future of a storage operation does not cancel it: the backend owns the buffer until
+//! the device is done with it.
 
 use std::future::Future;
 use std::io;

@@ -1,16 +1,16 @@
 //! The segments of a drive: large regions, filled append-only and reclaimed whole.
 //!
-//! Nothing here is stored. The counts of the index and its manifest say what is live; from them
-//! [`Segments::take_over`] derives everything when a drive opens, and goes on filling segments behind
-//! their last live byte, so that a kill leaks no space.
+//! This state is not persisted. The counts of the index and its manifest record the live data; from
+//! them [`Segments::take_over`] derives everything when a drive opens, and resumes filling segments
+//! after their last live byte, so that a kill leaks no space.
 //!
 //! Invariants:
-//! - Blocks are handed out again only when nothing in their segment is live, no read of it is in
-//!   flight, no write into it failed, and what freed it is durable.
+//! - Blocks are reused only when nothing in their segment is live, no read of it is in flight, no
+//!   write into it failed, and the mutation that freed it is durable.
 //! - An extent lies within one segment. Segments that do not exist yet (`max` counts those that
 //!   growth can reach) are never handed out.
-//! - A truncated storage lacks segments in which something is live. They stay allocated, also after the storage has
-//!   grown back, until everything in them is released.
+//! - A truncated storage lacks segments in which something is live. They stay allocated, also after
+//!   the storage has grown back, until everything in them is released.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::format::Extent;
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
-/// What is appended together, each to a segment of its own: things that die together.
+/// A class of data with similar lifetime. Each class appends to its own segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stream {
     /// Shards in runs.
@@ -64,7 +64,7 @@ impl Segment {
     }
 }
 
-/// What came of asking for room.
+/// The result of an allocation.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Room<T> {
     Here(T),
@@ -164,7 +164,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Everything that is live was taken over: what has room left is filled up from now on.
+    /// Ends recovery: partly filled segments are used for allocation from now on.
     pub fn go_on(&mut self) {
         (0..self.table.len()).for_each(|index| self.note_partial(index));
     }
@@ -178,7 +178,7 @@ impl Segments {
         durable: u64,
     ) -> Result<Room<Extent>> {
         if length > self.length {
-            return Err(Error::Limit { what: "blocks in a row", limit: self.length.0 });
+            return Err(Error::Limit { what: "extent length in blocks", limit: self.length.0 });
         }
         self.collect(durable);
         if self.available(stream).0 < length.0 + reserve.0 {
@@ -201,7 +201,7 @@ impl Segments {
     ) -> Result<Room<Box<[Extent]>>> {
         let longest = extent_blocks(BlockCount(data_blocks.min(RUN_BLOCKS)));
         if longest > self.length {
-            return Err(Error::Limit { what: "blocks in a row", limit: self.length.0 });
+            return Err(Error::Limit { what: "extent length in blocks", limit: self.length.0 });
         }
         self.collect(durable);
         let total = extent_blocks(BlockCount(data_blocks));
@@ -274,8 +274,8 @@ impl Segments {
         self.table.iter().any(|segment| segment.is_sparse(self.length, dead))
     }
 
-    /// Takes those of them in which least lives, `count` at most, out of those that are filled; none in which
-    /// something `stays`.
+    /// Withdraws up to `count` of the sparsest segments from allocation, except those for which
+    /// `stays` holds.
     pub fn drain_sparse(
         &mut self,
         dead: BlockCount,

@@ -1,8 +1,9 @@
-//! Some of the drives of a set, and some of the shards of a payload: as small as a number, and copied like one.
+//! Bit sets of the drives of an erasure set and of the shards of a payload.
 //!
-//! They are types of their own because they look alike and are not: shard 2 seldom lies on drive 2. Only a
-//! payload's layout leads from one to the other ([`Layout::shards_on`](crate::record::Layout::shards_on),
-//! [`Layout::drives`](crate::record::Layout::drives)). The bits that stand for the members are never stored or sent.
+//! They are distinct types because they are easily confused: shard 2 seldom lies on drive 2. Only a
+//! payload's layout leads from one to the other
+//! ([`Layout::shards_on`](crate::record::Layout::shards_on),
+//! [`Layout::drives`](crate::record::Layout::drives)). The bits are never stored or sent.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,9 +1,9 @@
-//! The superblock: who a drive is, where its regions stand, and the root of its checkpoint.
+//! The superblock: a drive's identity, its region layout and the root of its checkpoint.
 //!
-//! It stands in four copies, spread over the first MiB, and is valid where two copies are equal.
-//! An update writes copies 0 and 1, flushes, writes copies 2 and 3, and flushes: at every instant
-//! one pair is whole. Among valid contents the one with the highest sequence counts. Opening
-//! repairs what a cut update or rot left behind. Byte by byte in `docs/internals/format.md`.
+//! Four copies are spread over the first MiB, and a content is valid if two copies agree. An update
+//! writes copies 0 and 1, flushes, writes copies 2 and 3, and flushes again, so one pair is always
+//! intact. The valid content with the highest sequence wins. Opening repairs copies damaged by an
+//! interrupted update or bit rot. The layout is in `docs/internals/format.md`.
 
 use crate::buffer::Buffer;
 use crate::checksum::{RUN_BLOCKS, crc64, extent_blocks};
@@ -20,7 +20,7 @@ use crate::units::{
 };
 use crate::veil::{VEIL_BYTES, Veil, Veils};
 
-/// Where the copies stand.
+/// Where the copies are stored.
 pub const COPIES: [BlockIndex; 4] =
     [BlockIndex(0), BlockIndex(64), BlockIndex(128), BlockIndex(192)];
 /// The first block behind the superblock's region.
@@ -49,7 +49,7 @@ const FORMING: u8 = 1;
 const _: () = assert!(VEILS_AT[1] + VEIL_BYTES <= LENGTH_AT);
 const _: () = assert!(COPIES[3].0 < REGION_END.0);
 
-/// Where the regions of a drive stand; fixed when it is formatted.
+/// Where the regions of a drive are stored; fixed when it is formatted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Regions {
     pub journal: Extent,
@@ -65,7 +65,7 @@ impl Regions {
         u32::try_from(from / length).ok().filter(|_| from % length + bytes <= length)
     }
 
-    /// Whether something can stand there.
+    /// Whether the location is valid within these regions.
     pub fn have(&self, stored: &Stored) -> bool {
         stored.spans().all(|span| self.segment_of(span).is_some()) && holds_its_runs(stored)
     }
@@ -295,7 +295,7 @@ impl Superblock {
     }
 }
 
-/// What the four copies say.
+/// The contents of the four superblock copies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Copies {
     /// Each copy, where it is whole.
@@ -305,8 +305,8 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// Reads the four copies. A block that cannot be read counts as a copy that is not whole. Fails where
-    /// any is of a later format: nobody here can tell what the others are worth then.
+    /// Reads the four copies, treating an unreadable one as invalid. Fails if any has a later
+    /// format, because this release cannot then judge the others.
     pub async fn read<S: Storage>(storage: &S) -> Result<Self> {
         let mut copies = [None, None, None, None];
         let mut written = [false; 4];
@@ -342,8 +342,8 @@ impl Copies {
             .max_by_key(|one| one.sequence)
     }
 
-    /// Whether these are valid and copies of `drive`, but for one at most: that may have gone bad by itself, or be
-    /// written at this moment. Where more are missing, somebody else has written there.
+    /// Whether all copies but at most one are valid and belong to `drive`. One may be corrupt or
+    /// being written; more indicate a foreign writer.
     pub fn are_of(&self, drive: DriveId) -> bool {
         let own = self.copies.iter().flatten().filter(|copy| copy.drive == drive);
         self.chosen().is_some_and(|chosen| chosen.drive == drive) && own.count() >= COPIES.len() - 1
@@ -366,7 +366,7 @@ fn refuse_later_format(block: &[u8]) -> Result<()> {
     if is_later { Err(Error::LaterFormat { format }) } else { Ok(()) }
 }
 
-/// Writes all copies, so that at every instant two equal ones stand.
+/// Writes all copies, so that at every instant two equal ones are stored.
 pub async fn write<S: Storage>(storage: &S, superblock: &Superblock) -> Result<()> {
     for pair in [[0, 1], [2, 3]] {
         for copy in pair {

@@ -1,6 +1,6 @@
-//! The decided records that a drive let go last. A writer that was slow learns from them who won the
-//! slot it proposed in, long after the key has moved on. In memory only, and few: what is not here any
-//! more leaves the writer with an outcome that is not known.
+//! A small in-memory history of the decided records that a drive dropped most recently. It lets a
+//! slow writer learn which record won its slot after the key has advanced. Once the entry is
+//! evicted, that writer's outcome is unknown.
 
 use std::collections::VecDeque;
 
@@ -35,7 +35,8 @@ impl Superseded {
         }
     }
 
-    /// Where `slot` is long passed, has the refusal name who won it, if that was not long ago.
+    /// Adds the winning record to the refusal for a superseded `slot`, if it is still in the
+    /// history.
     pub fn name_winner(&self, refusal: Refusal, key: &Key, slot: Slot) -> Refusal {
         match refusal {
             Refusal::Passed(at, record) if at != slot => match self.find(key, slot) {

@@ -1,18 +1,21 @@
-//! Ordered tables of rows, of any size, in fixed memory: a log-structured merge tree. It knows nothing of what rows
-//! mean ([`crate::index`]), and never waits: what it lacks to answer, it names ([`Missing`]), and is asked again
-//! when that was read (`drive/reading.rs`). So every answer is true at the moment at which it is given.
+//! A log-structured merge tree: ordered tables of any size in fixed memory.
 //!
-//! Changes gather in a [`memtable`]. A checkpoint freezes that and writes it as a [`run`]; runs are [`merge`]d one
-//! [`piece`] at a time. A piece consists of [`page`]s: [`leaf`]s with rows, a guide to these, and a [`filter`]. All
-//! pages share one [`cache`]. [`scan`] goes through rows in their order, and leaps over those that are gone.
-//! Pages that cannot be read are recorded in [`lost`].
+//! The tree does not interpret rows ([`crate::index`] does) and never waits. If it needs a page, it
+//! returns [`Missing`], and the caller reads the page and retries. Every result is therefore
+//! current when it is returned. A row's key is called its *subject*.
+//!
+//! Changes collect in a [`memtable`], which a checkpoint freezes and writes as a [`run`]. Runs are
+//! [`merge`]d one [`piece`] at a time. A piece consists of [`page`]s: [`leaf`] pages with rows, an
+//! index block and a [`filter`]. All pages share one [`cache`]. [`scan`] iterates over rows in
+//! order and skips deleted ones. [`lost`] records unreadable pages.
 //!
 //! Invariants:
-//! - Of what several layers say of a subject the newest counts: the memtable, the frozen one, the runs from last to
+//! - The newest layer wins: the memtable, then the frozen memtable, then the runs from last to
 //!   first.
-//! - A row *shadows* exactly if the layers below it have a value for its subject. So the end of a row that shadows
-//!   nothing leaves nothing behind, and the garbage in the tree is known without looking for it.
-//! - Pieces never change. The room of one that is retired is given up once a durable manifest does without it.
+//! - A row *shadows* if and only if the layers below it have a value for its subject. Deleting a
+//!   row that shadows nothing leaves no tombstone, and the amount of garbage is known without a
+//!   scan.
+//! - Pieces are immutable. A retired piece is freed once a durable manifest no longer lists it.
 
 mod bundle;
 pub mod cache;
@@ -42,7 +45,7 @@ use smallvec::SmallVec;
 use crate::format::{Extent, MalformedEntry};
 use crate::units::{BlockCount, BlockIndex};
 
-/// What a row is about: the number of its table, and a name within that.
+/// A row's key: its table number and a name within that table.
 pub type Subject = SmallVec<[u8; INLINE_BYTES]>;
 const INLINE_BYTES: usize = 64;
 
@@ -93,7 +96,7 @@ fn is_sought(subject: &[u8]) -> bool {
     subject[0] <= Table::Payloads as u8
 }
 
-/// What one layer says of a subject.
+/// One layer's entry for a subject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Row<'a> {
     pub subject: &'a [u8],
@@ -113,7 +116,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Why there is no answer.
+/// The reason a lookup cannot complete.
 #[derive(Debug)]
 pub enum Lack {
     Page(Missing),
@@ -226,14 +229,14 @@ impl Tree {
         Rc::clone(self.frozen.insert(Rc::new(std::mem::take(&mut self.memtable))))
     }
 
-    /// A piece was written. Its pages are at hand, so nobody has to read them.
+    /// Registers a written piece and offers its pages to the cache.
     pub fn place(&mut self, built: Built, at: BlockIndex) -> Rc<Piece> {
         let (piece, pages) = built.placed(at);
         self.cache.offer(&piece, &pages);
         piece
     }
 
-    /// What was frozen stands in `pieces` now.
+    /// Replaces the frozen memtable with `pieces`.
     pub fn thaw(&mut self, pieces: Vec<Rc<Piece>>) {
         self.frozen.take().expect("it was frozen");
         if !pieces.is_empty() {
@@ -264,7 +267,7 @@ impl Tree {
         self.retired.push(piece.extent());
     }
 
-    /// A copy of `piece` stands at `copy`, and takes its place if that is still wanted.
+    /// A copy of `piece` is stored at `copy`, and takes its place if that is still wanted.
     pub fn note_copied(&mut self, piece: &Piece, copy: Extent) {
         self.losses.forget(piece);
         self.retired.push(if piece.is_retired() { copy } else { piece.move_to(copy) });
@@ -281,7 +284,8 @@ impl Tree {
         self.retired.drain(..count).collect()
     }
 
-    /// Forgets `count` rows and pages. Says whether there are more. What is left is no tree.
+    /// Drops `count` rows and pages and returns whether more remain. The tree is unusable
+    /// afterwards.
     pub fn forget(&mut self, count: usize) -> bool {
         let frozen = self.frozen.as_mut().and_then(Rc::get_mut);
         frozen.is_some_and(|frozen| frozen.forget(count))

@@ -1,31 +1,31 @@
-//! Work over very many keys or payloads does not keep its core from everything else: it leaves a turn to
-//! others whenever it has gone through [`AT_ONCE`] of them, which takes some hundred microseconds.
+//! Cooperative yielding for long loops over keys or payloads. A loop yields after every [`AT_ONCE`]
+//! items, which take a few hundred microseconds.
 
 use std::time::Duration;
 
 use crate::seam::Clock;
 
-/// Keys or payloads that are gone through in one go.
+/// Keys or payloads processed between yields.
 pub const AT_ONCE: usize = 128;
 
-/// Counts what was gone through since others had their turn.
+/// Counts the items processed since the last yield.
 pub struct Turns<T> {
     leave: T,
     done: usize,
 }
 
 impl<T: AsyncFn()> Turns<T> {
-    /// `leave` lets others have their turn.
+    /// `leave` yields to other tasks.
     pub fn new(leave: T) -> Self {
         Self { leave, done: 0 }
     }
 
-    /// One more was gone through.
+    /// Counts one item and yields if due.
     pub async fn one_more(&mut self) {
         self.more(1).await;
     }
 
-    /// So many more were gone through.
+    /// Counts several items and yields if due.
     pub async fn more(&mut self, count: usize) {
         self.done += count;
         if self.done >= AT_ONCE {
@@ -35,7 +35,7 @@ impl<T: AsyncFn()> Turns<T> {
     }
 }
 
-/// The turns of a core on which others wait.
+/// A counter that yields to the other tasks of a core.
 pub fn on<C: Clock>(clock: &C) -> Turns<impl AsyncFn()> {
     Turns::new(async || clock.sleep(Duration::ZERO).await)
 }

@@ -1,4 +1,4 @@
-//! For work on which others wait: should it end in the middle, because it panics, they have to be told.
+//! A drop guard that notifies waiters when their work ends prematurely in a panic.
 
 /// Does `otherwise` when it is dropped before the work is done.
 pub struct Unfinished<F: FnOnce()>(Option<F>);

@@ -1,7 +1,7 @@
-//! The numbers and names that must not be mixed up: one newtype each, units last in names.
+//! Newtypes for the numbers and identifiers that must not be mixed up. Names end with their unit.
 //!
-//! Every integer that is stored is little-endian, except inside [`Key`], whose bytes are ordered
-//! as the index orders keys.
+//! Every integer that is stored is little-endian, except inside [`Key`], whose bytes are ordered as
+//! the index orders keys.
 
 use std::fmt;
 
@@ -101,7 +101,7 @@ id128!(
     PayloadId
 );
 
-/// One life of a bucket name: a bucket that is deleted and made anew has another incarnation.
+/// One life of a bucket name: a bucket that is deleted and recreated has another incarnation.
 /// Incarnation 0 is the reserved system keyspace.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Incarnation(pub u64);

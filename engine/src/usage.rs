@@ -1,8 +1,8 @@
-//! How much a bucket has: objects, versions and their bytes, as the states of its keys say. A drive counts while these
-//! change ([`crate::index`]), so nobody ever has to go through them for it.
+//! Bucket usage: objects, versions and bytes, derived from key states. A drive updates the counts
+//! with each change ([`crate::index`]), so no scan is needed.
 //!
-//! Only what is known to be decided counts. A version that is being archived may count twice for a moment, as the
-//! head of its key and in the archive.
+//! Only records known to be decided count. A version that is becoming noncurrent may briefly count
+//! twice: as the head of its key and as a noncurrent version.
 
 use crate::acceptor::KeyState;
 use crate::record::Kind;

@@ -1,15 +1,19 @@
-//! Keys whose past a drive must not keep. What is superseded stays in the journal and in segments until its room is used
-//! again, and nobody knows where. So the states of these keys are written encrypted, under a *veil*: a secret of the drive
-//! that stands in its superblock alone, which is overwritten in place. When their records have changed, the veil is
-//! exchanged, and all that was ever written under it is noise. It hides nothing that the drive still holds.
+//! The drive key, which crypto-shreds the old values of sensitive system keys.
 //!
-//! An exchange takes two checkpoints: the first brings a new veil and keeps the former, the second has the states anew
-//! and drops the former.
+//! Superseded data remains at unknown locations in the journal and segments until the space is
+//! reused. The states of sensitive keys are therefore encrypted with a per-drive secret, stored
+//! only in the superblock, which is overwritten in place. When their records change, the drive key
+//! is rotated, and everything written under the old one becomes unreadable. The drive key does not
+//! protect current data.
+//!
+//! A rotation takes two checkpoints. The first adds a new drive key and keeps the old one. The
+//! second rewrites the states and drops the old key.
 //!
 //! Invariants:
-//! - A veil is durable before anything is written under it, and is dropped only by a checkpoint that needs it neither for
-//!   a row nor for an entry behind its boundary.
-//! - No cut loses an exchange: a change is seen by the checkpoint that covers it, or is replayed.
+//! - A drive key is durable before it is used. A checkpoint drops it only if no row, and no journal
+//!   entry after the boundary, needs it.
+//! - A crash cannot lose a rotation: a change is either seen by the checkpoint that covers it or
+//!   replayed.
 
 use std::fmt;
 
@@ -18,8 +22,8 @@ use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, Unbou
 use crate::format::MalformedEntry;
 use crate::units::{Incarnation, Key, Keyspace};
 
-/// The names, in the system keyspace, under which the deployment's own keys stand wrapped. Only their records are veiled:
-/// they must have no payload.
+/// The system keys that hold the deployment's wrapped encryption keys. The drive key covers only
+/// their records, so they must have no payload.
 pub const KEYS_OF_SECRETS: &str = "identity/keys";
 pub const KEY_OF_OBJECTS: &str = "encryption/key";
 const NAMES: [&str; 2] = [KEYS_OF_SECRETS, KEY_OF_OBJECTS];
@@ -70,7 +74,7 @@ impl fmt::Debug for Veil {
     }
 }
 
-/// As the superblock has them. Formats before the third have none.
+/// The current and previous drive keys, as stored in the superblock. Formats before 3 have none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Veils {
     pub present: Option<Veil>,
@@ -79,12 +83,12 @@ pub struct Veils {
 }
 
 impl Veils {
-    /// Those that take the place of these, with `new` to write under.
+    /// The drive keys after a rotation to `new`.
     pub fn exchanged(self, new: [u8; VEIL_BYTES]) -> Self {
         Self { present: Some(Veil(new)), former: self.present }
     }
 
-    /// The one that the state of `key` is written under, if any.
+    /// The drive key that encrypts the state of `key`, if any.
     #[inline]
     pub fn of(&self, key: &Key) -> Option<&Veil> {
         self.present.as_ref().filter(|_| is_veiled(key))

@@ -1,5 +1,5 @@
-//! What may be asked beyond what is needed, because an answer is late. Where everything is late, to ask more
-//! makes it later; so what is asked in vain is held to a small share of what is asked.
+//! The budget for hedged requests, which are sent because a reply is late. Hedging worsens an
+//! overload, so it is limited to a small share of all requests.
 
 /// One request in so many may be an extra one.
 const SHARE: usize = 20;
@@ -20,12 +20,12 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// So many requests were needed.
+    /// Adds budget for required requests.
     pub fn earn(&mut self, requests: usize) {
         self.left = (self.left + requests).min(BURST * SHARE);
     }
 
-    /// Takes so many extra requests, if there is room for them.
+    /// Spends budget on hedged requests, if enough is left.
     pub fn spend(&mut self, requests: usize) -> bool {
         let left = self.left.checked_sub(requests * SHARE);
         self.left = left.unwrap_or(self.left);

@@ -1,10 +1,10 @@
-//! The production mailbox: hand-off between the cores of a node, and to other nodes. One message per
-//! owner carries the requests for all of its drives. What drives answer at once goes back in one message
-//! as well; the others' answers follow as they are ready, so that a slow drive delays nobody else's. Requests
-//! to drives that this core owns never leave it. A request that has to wait may be overtaken by one of a later message.
+//! The production mailbox, which routes drive requests to other cores and nodes.
 //!
-//! Every queue is bounded: a request that finds its owner's queue full is answered as unavailable, an
-//! answer waits for room.
+//! One message per owner carries the requests for all its drives. Immediate replies return in one
+//! message, and the others follow as they complete, so a slow drive delays no other. Requests for
+//! this core's drives stay on the core. A request that has to wait may be overtaken by a later one.
+//!
+//! Every queue is bounded. On a full queue, a request fails as unavailable and a reply waits.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -52,7 +52,7 @@ enum Content {
     },
 }
 
-/// What a drive makes of a request.
+/// A drive's immediate or deferred reply.
 pub enum Served {
     Now(Reply),
     Later(LocalBoxFuture<'static, Reply>),
@@ -64,7 +64,7 @@ pub type Serve = Rc<dyn Fn(SetIndex, DriveIndex, Request) -> Served>;
 /// Sends requests for the drives that another node has of a set.
 pub type Forward = Rc<dyn Fn(NodeIndex, SetIndex, Vec<(DriveIndex, Request)>, Answers)>;
 
-/// Who answers for a drive.
+/// The core or node that serves a drive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Owner {
     /// A core of this node.
@@ -285,7 +285,8 @@ impl CoreMailbox {
         };
         let mut tickets = self.shared.tickets.borrow_mut();
         for (drive, _) in requests {
-            let error = Error::Unavailable { reason: "its core has too much to do" };
+            let error =
+                Error::Unavailable { reason: "the request queue of its worker thread is full" };
             tickets.answer(ticket, drive, Reply::Failed(error));
         }
     }
@@ -322,7 +323,7 @@ impl Mailbox for CoreMailbox {
     }
 }
 
-/// Who waits for the answers of which question.
+/// The waiters for outstanding request batches.
 #[derive(Default)]
 struct Tickets {
     waiting: Vec<Option<Waiting>>,

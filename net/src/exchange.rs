@@ -1,8 +1,8 @@
-//! How a pure state machine of the slot protocol talks to whoever drives it: the production shell, the
-//! simulation, or the model.
+//! The interface between a pure state machine of the slot protocol and its driver: the server, the
+//! simulation or the model checker.
 //!
-//! The machine says what to send, is fed the replies to *that* sending one by one, and is told when
-//! they are late. Replies to an earlier sending are never fed in: they are dropped with it.
+//! The machine returns the requests to send. The driver feeds it their replies one by one and
+//! reports timeouts. Replies to an earlier round are dropped and never reach the machine.
 
 use std::hash::Hasher;
 
@@ -43,9 +43,9 @@ pub trait Exchange {
     fn retry(&mut self) -> Step<Self::Outcome>;
 }
 
-/// A machine's state, taken apart by drive for whoever compares states: two that differ only in which
-/// drive is which are one to the model. Together the parts hold everything that later steps depend on,
-/// so implementations name every field.
+/// Splits a machine's state by drive, so that the model checker can merge states that differ only
+/// by a permutation of drives. The parts must cover everything that later steps depend on, so
+/// implementations name every field.
 pub trait Parts {
     /// Hashes what concerns `drive`; without one, what concerns none.
     fn hash_part(&self, drive: Option<DriveIndex>, into: &mut impl Hasher);

@@ -1,8 +1,8 @@
-//! For how long busy cores have held up messages of late, as one core has seen it.
+//! One core's estimate of the recent queueing delay between cores.
 //!
-//! Where a set is divided, a drive whose owner is hashing somebody's body answers later than its peers on idle cores. That
-//! is no fault of the drive, and to leave it out would cost space and repair. So whatever takes no longer than messages
-//! wait for their cores counts as usual ([`crate::pace`]).
+//! When an erasure set spans several cores, a drive on a busy core replies later than its peers.
+//! The drive is not at fault, and skipping it would cost space and healing. Latency up to the
+//! queueing delay therefore counts as normal.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub struct Holdup {
 }
 
 impl Holdup {
-    /// A request and its answer have waited for cores for so long.
+    /// Records the queueing delay of one request and its reply.
     pub fn note(&self, waited: Duration, now: Moment) {
         if waited >= self.at(now) {
             self.longest.set((waited.min(WAIT_MAX), now));

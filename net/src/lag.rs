@@ -1,12 +1,14 @@
-//! Which drives of a set give their shards so late that rebuilding them from others is the better way, as one core has
-//! seen it.
+//! One core's detection of drives whose reads are so slow that reconstructing their shards is
+//! better than waiting.
 //!
-//! Rebuilding costs processor time, and others' reads where everything is busy. So a drive is compared with its peers of
-//! the same moment, and *lags* only when it was far behind them several times in a row, each time about something that
-//! began after the time before: one stall is one strike, however many waited for it. A drive that lags is still sent a
-//! few reads, for which nobody waits, and the first that it answers like its peers ends that.
+//! Reconstruction costs CPU time and, under load, slows other reads. A drive is therefore compared
+//! with its peers at the same moment, and *lags* only after falling far behind several times in a
+//! row. Each strike must concern a read that began after the previous strike, so one stall counts
+//! once. A lagging drive still gets a few probe reads that no request waits for, and recovers at
+//! the first that it serves as fast as its peers.
 //!
-//! Nothing here is needed for correctness: whoever lags is asked where others do not suffice.
+//! Correctness does not depend on this module: a lagging drive is used when the others do not
+//! suffice.
 
 use std::time::Duration;
 
@@ -28,7 +30,8 @@ const TRIED_AT_ONCE: u32 = 2;
 /// A drive that owes as many is tried again after this: they may have been lost.
 const TRY_AGAIN: Duration = Duration::from_secs(16);
 
-/// What is known of a set from earlier on, and from other work than reading ([`crate::pace`]).
+/// An erasure set's latency and back-off state, from earlier requests and from work other than
+/// reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Repute {
     /// What such a read takes.
@@ -37,7 +40,7 @@ pub struct Repute {
     pub resting: DriveSet,
 }
 
-/// The drives of one set.
+/// The read lag of the drives of one erasure set.
 #[derive(Clone, Debug)]
 pub struct Lag {
     drives: Vec<Reads>,
@@ -111,7 +114,8 @@ impl Lag {
         }
     }
 
-    /// After how long an answer is late just now. Half of the drives may be bad without changing that.
+    /// The current threshold for a late reply. Up to half of the drives may be slow without
+    /// affecting it.
     pub fn limit(&self, repute: Repute, now: Moment) -> Duration {
         let allows = |reads: &Reads| {
             let silent =
@@ -124,7 +128,7 @@ impl Lag {
         (repute.usual * LATE_FACTOR).max(*by_peers).max(LATE_MIN)
     }
 
-    /// Those that failed are among them.
+    /// The lagging drives, including failed ones.
     pub fn lagging(&self) -> DriveSet {
         self.those(|reads| reads.has_failed || reads.strikes >= STRIKES)
     }

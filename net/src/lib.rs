@@ -1,11 +1,12 @@
-//! Bytes between cores and nodes: hand-off between cores, quorum fan-out, the proposer and the
+//! Communication between cores and nodes: message hand-off, quorum fan-out, and the proposer and
 //! reader of the slot protocol.
 //!
-//! Reading order: [`quorum`] is the arithmetic; [`reader`] judges what drives tell of a key, and
-//! [`proposer`] has one slot decided; [`lookup`] (one read) and [`update`] (one write) are made of
-//! them; [`loss`] judges whether a payload is gone for good. All are plain state machines ([`exchange`]) that the model explores too. [`mailbox`] is the
-//! seam through which a core talks to the drives of a set, wherever their owners are; [`pace`] judges how
-//! fast they answer, from [`quantile`]s.
+//! Reading order: [`quorum`] has the arithmetic; [`reader`] determines a key's head from the
+//! drives' digests; [`proposer`] decides one slot; [`lookup`] (one read) and [`update`] (one write)
+//! build on both; [`loss`] decides whether a payload is permanently lost. All are pure state
+//! machines ([`exchange`]) that the model checker also explores. [`mailbox`] is a core's interface
+//! to the local and remote drives of an erasure set, whose latency is tracked with [`quantile`]
+//! estimates.
 //!
 //! `net` never parses S3 and never touches a file.
 

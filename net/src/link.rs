@@ -1,16 +1,17 @@
-//! One connection between two nodes that trust each other: frames out, frames in, and the certainty that
-//! the other side still lives. What the frames mean is for whoever runs it.
+//! One authenticated connection between two nodes: frame I/O and heartbeats. The caller interprets
+//! the frames.
 //!
-//! Whatever is sent is queued, and one task writes all that has gathered with as few calls as possible.
-//! Answers that wait together leave in one frame. A side that has heard nothing for [`SILENCE_MAX`] ends
-//! the connection; a side that has nothing to say says so every [`ALIVE_INTERVAL`]. What was said while
-//! this core itself did not run still waits to be read, so that time is nobody's silence.
+//! Outgoing frames are queued, and one task writes them with as few system calls as possible.
+//! Queued replies share a frame. An idle side sends a heartbeat every [`ALIVE_INTERVAL`], and a
+//! side that receives nothing for [`SILENCE_MAX`] closes the connection. Time during which this
+//! core was not running does not count, because data may be waiting unread.
 //!
-//! Payload is sent from, and received into, the buffers of drives, and each side looks at it once at most. The checksum
-//! of a frame is put together from the CRCs of its blocks: a writer has made those already, and a reader is given them.
+//! Payload is sent from and received into drive buffers, and each side reads it at most once. A
+//! frame's checksum is combined from its block CRCs, which the writer already has and the reader
+//! passes on.
 //!
-//! The queue is bounded by what the other side was granted: requests by the credit of the handshake,
-//! answers by the requests.
+//! Flow control bounds the queue: the handshake's credit limits requests, and requests limit
+//! replies.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -35,9 +36,9 @@ use crate::wire::message::{
     self, ArrivedAnswers, ArrivedAsk, Asked, Body, Call, CallAnswer, Packed,
 };
 
-/// Without a word from the other side for so long, it counts as gone.
+/// The time without input after which the peer counts as disconnected.
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// Who has said nothing for so long says that it lives.
+/// The idle time after which a heartbeat is sent.
 pub const ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Between two looks at the clock.
 const LOOK: Duration = Duration::from_millis(250);
@@ -57,7 +58,7 @@ thread_local! {
     static RECEIVED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// How many frames this core has sent to other nodes, but for those that only say that it lives.
+/// Frames that this core has sent to other nodes, excluding heartbeats.
 pub fn frames_sent() -> u64 {
     FRAMES.get()
 }
@@ -105,13 +106,13 @@ pub(crate) async fn write_all(stream: &impl Stream, mut bytes: &[u8]) -> io::Res
 pub enum End {
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("it sent what the protocol does not know: {0}")]
+    #[error("the peer sent a malformed message: {0}")]
     Malformed(#[from] Malformed),
-    #[error("it was silent for {} s", SILENCE_MAX.as_secs())]
+    #[error("the peer sent nothing for {} s", SILENCE_MAX.as_secs())]
     Silent,
 }
 
-/// What came.
+/// A received frame.
 pub enum Frame {
     Ask(Asked),
     Answers(Vec<(u32, DriveIndex, Reply)>),
@@ -119,7 +120,7 @@ pub enum Frame {
     CallAnswer(u32, CallAnswer),
 }
 
-/// Where what is to be sent is left. All clones are one.
+/// The sending handle of a connection. Clones share its queue.
 pub struct Link<R: Runtime> {
     shared: Rc<Shared<R>>,
 }
@@ -165,7 +166,7 @@ impl<R: Runtime> Link<R> {
         Self { shared: Rc::new(shared) }
     }
 
-    /// Of the messages.
+    /// The negotiated protocol version.
     pub fn version(&self) -> u8 {
         self.shared.version
     }
@@ -399,11 +400,11 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         body.resize(header.body_bytes as usize, 0);
         self.fill(&mut body).await?;
         if crc64(&body) != header.body_crc {
-            return Err(Malformed("the checksum of a frame's body").into());
+            return Err(Malformed("frame body checksum mismatch").into());
         }
         let payload_bytes = header.payload_bytes as usize;
         if !matches!(header.kind, Kind::Ask | Kind::Answers) && payload_bytes > 0 {
-            return Err(Malformed("payload where none belongs").into());
+            return Err(Malformed("unexpected payload").into());
         }
         Ok(Some(match header.kind {
             Kind::Alive => return Ok(None),
@@ -452,7 +453,7 @@ impl<'a, R: Runtime, S: Stream> Incoming<'a, R, S> {
         crcs.iter().flatten().for_each(|block| crc.add_block(*block));
         match crc.finish() == header.payload_crc {
             true => Ok((buffers, crcs)),
-            false => Err(Malformed("the checksum of a frame's payload").into()),
+            false => Err(Malformed("frame payload checksum mismatch").into()),
         }
     }
 

@@ -1,8 +1,9 @@
-//! Reading the head of one key, as a pure state machine: digests from at least R voting drives, and a
-//! classic round for every slot above the head that may have been decided without anybody knowing.
+//! The pure state machine that reads a key's head. It collects digests from at least R voting
+//! drives, and runs a classic round for each slot above the head that may have been decided
+//! unnoticed.
 //!
-//! Who only wants the head asks R drives first, and the others as soon as those do not settle it: one
-//! failed or is late, or what they tell leaves something open.
+//! A head-only lookup queries R drives first. It queries the others if one of those fails or is
+//! late, or if their digests are inconclusive.
 
 use std::hash::{Hash, Hasher};
 
@@ -126,13 +127,13 @@ impl Parts for Lookup {
 }
 
 impl Lookup {
-    /// A lookup by whoever wants to know the head and which drives are there: all are asked.
+    /// A lookup that queries all drives, to learn both the head and which drives are online.
     pub fn of_all(ground: Ground, key: Key) -> Self {
         Self::new(ground, key, None, DriveSet::EMPTY)
     }
 
-    /// A lookup by whoever wants the head alone. The drives `first` are asked to begin with, and those
-    /// of `copies_from` for a payload that travels with its record.
+    /// A lookup of the head only. It starts with the drives `first`, and requests a co-staged copy
+    /// from `copies_from`.
     pub fn of_head(ground: Ground, key: Key, first: DriveSet, copies_from: DriveSet) -> Self {
         assert!(copies_from.is_subset(first), "a copy is asked of a drive that is asked");
         Self::new(ground, key, Some(first), copies_from)
@@ -169,7 +170,7 @@ impl Lookup {
         self.asked - self.reading.answered()
     }
 
-    /// Whether fewer drives answered than whoever asks needs, even where that is enough to know the head.
+    /// Whether fewer drives replied than the caller needs, even if they determine the head.
     pub fn falls_short(&self) -> bool {
         self.first.is_none() && !self.can_write()
     }

@@ -1,5 +1,6 @@
-//! Whether the newest record of a key is lost, judged from what all members of a set say: plain decisions,
-//! that the model makes use of too. docs/internals/protocol.md, "Lost", says what has to be certain.
+//! Decides from the replies of all drives of an erasure set whether a key's newest record is lost.
+//! The model checker uses the same pure functions. docs/internals/protocol.md, "Lost", gives the
+//! conditions.
 
 use std::hash::{Hash, Hasher};
 
@@ -46,7 +47,7 @@ impl Newest {
         }
     }
 
-    /// The same as what a write goes on from.
+    /// Converts this into the lookup result that a write starts from.
     pub fn found(&self) -> Found {
         let (generation, answered) = (self.generation, self.answered);
         Found { head: Some(self.head.clone()), generation, answered }
@@ -127,7 +128,7 @@ impl Suspicion {
     }
 }
 
-/// What follows where shards are missing.
+/// The action to take when shards are missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Judgement {
     /// They may turn up, or can be read in a while.
@@ -137,9 +138,9 @@ pub enum Judgement {
     Lost,
 }
 
-/// What to do about the newest record of a key, which cannot be read. `is_gone`: not even shards that were read
-/// and found wrong make k together with those that are sound. `is_fenced`: it was found so under an older map.
-/// `has_lasted`: for as long as one waits before anything is given up.
+/// Decides how to handle a key's unreadable newest record. `is_gone`: intact and corrupt shards
+/// together are fewer than k. `is_fenced`: this was observed under an older map. `has_lasted`: the
+/// grace period before declaring a loss has passed.
 pub fn judge(decided: bool, is_gone: bool, is_fenced: bool, has_lasted: bool) -> Judgement {
     match () {
         () if !is_fenced => Judgement::Wait,
@@ -155,13 +156,13 @@ pub fn lost_record(record: &Record, operation: OperationId) -> Record {
     Record::encode(&Fields { operation, kind: Kind::Lost, ..record.fields() })
 }
 
-/// What a record that says "lost" said before.
+/// Restores the original record from a `Lost` record.
 pub fn found_record(record: &Record, operation: OperationId) -> Record {
     assert_eq!(record.kind(), Kind::Lost, "only what was lost is found");
     Record::encode(&Fields { operation, kind: Kind::Data, ..record.fields() })
 }
 
-/// It follows the record that is lost, and nothing else.
+/// Allows a write only directly after the lost record.
 pub fn wish(lost: OperationId, slot: Slot, head: Option<&Head>) -> Wish {
     match head {
         Some((at, held)) if (*at, held.operation()) == (slot, lost) => Wish::Write,

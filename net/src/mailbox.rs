@@ -1,6 +1,6 @@
-//! The seam between a core and the drives of a set: requests go out, one reply comes back for each
-//! of them, in any order. The production backend hands them to the owner cores, one message per
-//! owner core for all of its drives; the simulation delays, reorders and loses them.
+//! The interface between a core and the drives of a set: requests go out, one reply comes back for
+//! each of them, in any order. The production backend hands them to the owner cores, one message
+//! per owner core for all of its drives; the simulation delays, reorders and loses them.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -39,14 +39,14 @@ pub trait Mailbox: Clone + 'static {
     }
 }
 
-/// Hears of every answer when it arrives, whether or not anybody waits for it.
+/// Observes every reply on arrival, even if no caller waits for it.
 pub trait Watch {
     fn answered(&self, question: &Question, drive: DriveIndex, reply: &Reply);
     /// No answer will come.
     fn unanswered(&self, question: &Question, drive: DriveIndex);
 }
 
-/// What was asked, as far as it matters for how long an answer takes.
+/// The properties of a request batch that affect its latency.
 #[derive(Clone, Copy, Debug)]
 pub struct Question {
     pub set: SetIndex,
@@ -95,11 +95,11 @@ impl Arrived {
     }
 }
 
-/// Whoever answers has one. When all are gone, no more replies will come.
+/// The sending half of a reply channel. The channel closes when all senders are dropped.
 pub struct Answers(Rc<Arrivals>);
 
 impl Answers {
-    /// Brings a reply, unless whoever asked has gone.
+    /// Delivers a reply, unless the receiver was dropped.
     pub fn send(&self, drive: DriveIndex, reply: Reply) {
         let mut arrived = self.0.0.borrow_mut();
         arrived.tell_watch(drive, &reply);
@@ -112,7 +112,7 @@ impl Answers {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Whether somebody waits who cannot do without them: see [`Mailbox::insist`].
+    /// Whether a waiting caller requires these replies; see [`Mailbox::insist`].
     pub fn are_needed(&self) -> bool {
         let arrived = self.0.0.borrow();
         arrived.needed && !arrived.abandoned
@@ -141,12 +141,12 @@ impl Drop for Answers {
 }
 
 impl Replies {
-    /// For so many replies. The other half goes to whoever answers.
+    /// Creates a channel for the given number of replies.
     pub fn expect(count: usize) -> (Answers, Self) {
         Self::expect_for(count, false)
     }
 
-    /// As [`Self::expect`], by somebody who cannot do without them.
+    /// As [`Self::expect`], for a caller that requires the replies.
     pub fn need(count: usize) -> (Answers, Self) {
         Self::expect_for(count, true)
     }
@@ -170,7 +170,7 @@ impl Replies {
         Self { arrivals: SmallVec::new() }
     }
 
-    /// Has `watch` told of the answers to this one question, of those that came already as well.
+    /// Reports this batch's replies to `watch`, including those already received.
     #[must_use]
     pub fn watched(self, watch: Rc<dyn Watch>, question: Question) -> Self {
         assert_eq!(self.arrivals.len(), 1, "it is one question");

@@ -1,4 +1,4 @@
-//! Which node a drive is on.
+//! The index that identifies a node.
 
 /// A node of the deployment: its place in the order in which the command line names nodes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

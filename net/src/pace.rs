@@ -1,16 +1,17 @@
-//! How fast the drives of one set answer, as one core has seen it; and from that: how long an answer is
-//! waited for that others could do without, and which drives are asked last.
+//! One core's latency tracking and circuit breaker for the drives of an erasure set. It determines
+//! how long to wait for optional replies and which drives to query last.
 //!
-//! What a majority of the drives keeps to in 95 of 100 answers is *usual*. It follows the load, and a few
-//! drives that are slow or gone do not change it.
+//! The *usual* latency is the 95th percentile that a majority of the drives meets. It follows the
+//! load, and a few slow or offline drives do not affect it.
 //!
-//! A drive that fails, or takes several times as long as usual again and again, *rests*: others are asked
-//! before it, and nobody waits for it who has enough without it. After a while it is used like any other. Should
-//! it be as bad within the time that it has rested, it rests twice as long; so a request in passing finds
-//! out that it is well again, and it costs little when it is not. (Elsewhere this is called a circuit breaker:
-//! open, half open, closed.)
+//! A drive that fails, or repeatedly takes several times the usual latency, is backed off (it
+//! *rests*): other drives are preferred, and a request with enough replies does not wait for it.
+//! After the back-off the drive is used normally. If it misbehaves again within the length of that
+//! back-off, the back-off doubles. Ordinary requests thus detect recovery, and a drive that stays
+//! bad costs little.
 //!
-//! Nothing here is needed for correctness: whoever rests is asked where others do not suffice.
+//! Correctness does not depend on this module: a backed-off drive is used when the others do not
+//! suffice.
 
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ const LOOK_AFTER: u32 = 64;
 /// Payload up to this size counts as small.
 const SMALL_BYTES: u64 = 64 << 10;
 
-/// What takes a drive about as long, and is measured together.
+/// A class of requests with similar latency, measured together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Work {
     /// To say what it knows: nothing has to be read or written for it.
@@ -50,7 +51,7 @@ pub enum Work {
 impl Work {
     const COUNT: usize = Self::WriteLarge as usize + 1;
 
-    /// Who is slow at that is told by [`crate::lag`], and does not rest for it.
+    /// Whether this is a read. Slow reads are handled by [`crate::lag`] and cause no back-off.
     pub fn is_read(self) -> bool {
         matches!(self, Self::ReadSmall | Self::ReadLarge)
     }
@@ -74,7 +75,7 @@ impl Work {
     }
 }
 
-/// The drives of one set.
+/// The latency and back-off state of the drives of one erasure set.
 #[derive(Clone, Debug)]
 pub struct Pace {
     drives: Vec<DrivePace>,
@@ -124,8 +125,8 @@ impl Pace {
         }
     }
 
-    /// These drives have not answered although they were waited for, for so long. Who rests
-    /// was not.
+    /// Records that these drives did not reply in the time waited. Backed-off drives were not
+    /// waited for.
     pub fn late(&mut self, drives: DriveSet, work: Work, waited: Duration, now: Moment) {
         // A set may be so busy that nobody waits for as long as is usual.
         if self.usual(work).is_some_and(|usual| waited < usual) {
@@ -142,14 +143,14 @@ impl Pace {
         self.drives[usize::from(drive.0)].rest_from(now);
     }
 
-    /// The drives that rest.
+    /// The drives that are backed off.
     pub fn resting(&self, now: Moment) -> DriveSet {
         let rests = |(_, pace): &(DriveIndex, &DrivePace)| now < pace.rests_until;
         let paces = (0..).map(DriveIndex).zip(&self.drives);
         paces.filter(rests).map(|(drive, _)| drive).collect()
     }
 
-    /// What 95 of 100 answers keep to at a majority of the drives; `None` before that is known.
+    /// The 95th percentile latency that a majority of the drives meets, once known.
     pub fn usual(&self, work: Work) -> Option<Duration> {
         let usual = self.usual[work as usize];
         usual.is_known().then(|| usual.duration().max(self.holdup))

@@ -1,16 +1,18 @@
-//! The connecting end: one core's lanes to every other node, kept up for as long as the core runs.
+//! The client side of peer connections: one core's channels to every other node, maintained while
+//! the core runs.
 //!
-//! What is asked of a node without a connection is answered "unavailable" at once: it was not done. What
-//! was sent when a connection ended gets no answer: it may have been done. A node that was silent for
-//! [`SUSPECT_AFTER`], although it should have said that it lives, is treated as if its connection had
-//! ended until it speaks again; so nobody waits longer than that for a node that hangs.
+//! A request to a disconnected node fails immediately as unavailable and was not executed. A
+//! request in flight when a connection ends gets no reply and may have been executed. A node that
+//! sends no heartbeat for [`SUSPECT_AFTER`] is treated as disconnected until it sends again, which
+//! bounds the wait for a hung node.
 //!
-//! Who cannot do without a node says so ([`Mailbox::insist`](crate::mailbox::Mailbox::insist)): its request
-//! is held until the node can be asked again, or was away for [`GIVEN_UP_AFTER`]. As soon as any lane of this
-//! node's cores has found it back, all others look for it at once, and hold requests anew ([`Reach`]).
+//! A caller that requires a node uses [`Mailbox::insist`](crate::mailbox::Mailbox::insist). Its
+//! request is held until the node is reachable or has been offline for [`GIVEN_UP_AFTER`]. When any
+//! local channel reconnects to the node, all others retry immediately and hold requests again
+//! ([`Reach`]).
 //!
-//! A node grants bytes; what was sent and not answered counts against them, and what finds no room waits,
-//! up to a limit.
+//! Each node grants a credit in bytes for unanswered requests. Requests beyond the credit wait in a
+//! bounded queue.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -61,7 +63,7 @@ pub trait Dial: 'static {
     fn name(&self, of: NodeIndex) -> String;
 }
 
-/// One core's way to all other nodes. All clones are one.
+/// One core's connections to all other nodes. Clones share them.
 pub struct Peers<R: Runtime, D: Dial> {
     shared: Rc<Shared<R, D>>,
 }
@@ -83,7 +85,7 @@ struct Shared<R: Runtime, D> {
     tells: bool,
 }
 
-/// The lanes to one node.
+/// The channels to one node.
 struct Way<R: Runtime> {
     steps: Line<R>,
     payload: Line<R>,
@@ -95,7 +97,7 @@ struct Way<R: Runtime> {
     told: Cell<bool>,
 }
 
-/// One lane, through all of its connections.
+/// One channel, across reconnections.
 struct Line<R: Runtime> {
     state: RefCell<State<R>>,
     /// Asks by those who cannot do without the node, while it is away.
@@ -114,7 +116,7 @@ enum State<R: Runtime> {
     Up(Up<R>),
 }
 
-/// A lane while it is connected.
+/// The state of a connected channel.
 struct Up<R: Runtime> {
     link: Link<R>,
     /// The node would refuse every request to a drive. It ends this connection when it has started.
@@ -128,7 +130,7 @@ struct Up<R: Runtime> {
     calls: BTreeMap<u32, oneshot::Sender<CallAnswer>>,
 }
 
-/// An ask that was sent.
+/// A request batch in flight.
 struct Ticket {
     /// `None` once nobody waits for them any more.
     answers: Option<Answers>,
@@ -136,7 +138,7 @@ struct Ticket {
     open: Vec<(DriveIndex, u64)>,
 }
 
-/// An ask that finds no credit.
+/// A request batch waiting for credit.
 struct Waiting {
     set: SetIndex,
     requests: Vec<(DriveIndex, Request)>,
@@ -158,7 +160,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         Self { shared: Rc::new(Shared { runtime, dial, identity, reach, ways, tells }) }
     }
 
-    /// Keeps lanes to every other node, for as long as the core runs.
+    /// Maintains channels to every other node while the core runs.
     pub fn connect_all(&self, lanes: &[Lane]) {
         for node in self.others() {
             for &lane in lanes {
@@ -272,7 +274,9 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         let limit = std::pin::pin!(self.shared.runtime.sleep(HANDSHAKE));
         match select(connecting, limit).await {
             Either::Left((connected, _)) => connected,
-            Either::Right(_) => Err(format!("it does not answer within {} s", HANDSHAKE.as_secs())),
+            Either::Right(_) => {
+                Err(format!("the peer did not respond within {} s", HANDSHAKE.as_secs()))
+            }
         }
     }
 
@@ -361,7 +365,7 @@ impl<R: Runtime, D: Dial> Peers<R, D> {
         if self.shared.tells && is_news && now.since(way.lost.get()) >= TELL_AFTER {
             way.told.set(true);
             let name = self.name(node);
-            tracing::warn!(node = name, trouble, "node is not connected; its drives count as down");
+            tracing::warn!(node = name, trouble, "node is not connected; its drives are offline");
         }
     }
 }
@@ -382,7 +386,7 @@ impl<R: Runtime> Line<R> {
         let reason = match &mut *self.state.borrow_mut() {
             State::Up(up) if up.is_starting => "its node is starting",
             State::Up(up) if !up.is_suspect() => return up.ask(ask),
-            State::Up(_) => "its node is silent",
+            State::Up(_) => "its node is not responding",
             State::Down => "its node is not connected",
         };
         self.put_off(ask, reason);
@@ -426,7 +430,9 @@ impl<R: Runtime> Line<R> {
         self.looks_away.set(self.looks_away.get().saturating_add(1));
         // Once more for all: whoever asked may have gone, and the node is given up some time.
         let held = self.held.take();
-        held.into_iter().chain(unsent).for_each(|ask| self.put_off(ask, "its node is silent"));
+        held.into_iter()
+            .chain(unsent)
+            .for_each(|ask| self.put_off(ask, "its node is not responding"));
     }
 }
 
@@ -464,7 +470,7 @@ impl<R: Runtime> Up<R> {
         } else if self.waiting.len() < WAITING_MAX {
             self.waiting.push_back(ask);
         } else {
-            ask.refuse("its node has too much to do");
+            ask.refuse("the request queue to its node is full");
         }
     }
 
@@ -489,7 +495,7 @@ impl<R: Runtime> Up<R> {
     fn call(&mut self, call: &Call) -> oneshot::Receiver<CallAnswer> {
         let (sender, answer) = oneshot::channel();
         if self.link.version() < call.since() {
-            let reason = "its release is earlier than this one, and does not know how";
+            let reason = "its node runs an older release that does not support this request";
             // Whoever called waits for it.
             let _ = sender.send(CallAnswer::Refused(reason.to_owned()));
             return answer;
@@ -519,12 +525,14 @@ impl<R: Runtime> Up<R> {
                 }
                 Ok(())
             }
-            Frame::Ask(_) | Frame::Call(..) => Err(Malformed("a request on a lane of answers")),
+            Frame::Ask(_) | Frame::Call(..) => {
+                Err(Malformed("request received where only replies are expected"))
+            }
         }
     }
 
     fn answered(&mut self, number: u32, drive: DriveIndex, reply: Reply) -> Result<(), Malformed> {
-        const UNASKED: Malformed = Malformed("an answer to nothing that was asked");
+        const UNASKED: Malformed = Malformed("reply without a matching request");
         let ticket = self.tickets.get_mut(&number).ok_or(UNASKED)?;
         let at = ticket.open.iter().position(|(asked, _)| *asked == drive).ok_or(UNASKED)?;
         let (_, cost) = ticket.open.swap_remove(at);

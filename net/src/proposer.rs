@@ -1,19 +1,20 @@
-//! Having one slot of one key decided: the proposer, as a pure state machine.
+//! The proposer: a pure state machine that decides one slot of one key.
 //!
-//! A proposal begins with ballot 0, which takes one round when F voting drives accept, or with a classic
-//! round: prepare at R voting drives, choose, accept at W.
+//! A proposal begins with ballot 0, which takes one round when F voting drives accept, or with a
+//! classic round: prepare at R voting drives, choose, accept at W.
 //!
 //! Rules kept here (docs/internals/protocol.md):
-//! - what may have been chosen is proposed again, byte for byte, but only with its copy in hand or with
-//!   k shards within reach (a part's copy may stand under another key), and without either only what is
-//!   known to be lost for good ([`Proposal::despite_loss`]);
+//! - a possibly chosen record is proposed again, byte for byte, but only with its copy in hand or
+//!   with k shards within reach (a part's copy may be stored under another key), and without either
+//!   only if its payload is known to be permanently lost ([`Proposal::despite_loss`]);
 //! - no quorum decides a co-staged record without a copy: where enough drives for one are to get no
 //!   copy, the copies are made durable before the record is proposed;
-//! - nothing is proposed at a classic ballot unless W drives have promised: what cannot win would only
-//!   be left behind;
-//! - a classic ballot belongs to one proposal ([`Ground::proposer`]), and a ballot stays in one epoch;
-//! - a proposal knows whether any drive may hold its own record ([`Proposal::may_be_accepted`]): until
-//!   the outcome of its slot is known, the record must not be proposed in another one;
+//! - nothing is proposed at a classic ballot unless W drives have promised: a record that cannot
+//!   win would only be left behind;
+//! - a classic ballot belongs to one proposal ([`Ground::proposer`]), and a ballot stays in one
+//!   epoch;
+//! - a proposal knows whether any drive may hold its own record ([`Proposal::may_be_accepted`]):
+//!   until the outcome of its slot is known, the record must not be proposed in another one;
 //! - nothing is abandoned unless every drive of the set promised.
 
 mod judging;
@@ -32,7 +33,7 @@ use crate::quorum::{self, Quorums};
 /// Classic rounds after which a proposal gives up for now.
 pub const ROUNDS_MAX: u32 = 16;
 
-/// What a proposal stands on.
+/// The erasure set configuration and proposer id under which a proposal runs.
 #[derive(Clone, Debug)]
 pub struct Ground {
     pub set: SetIndex,

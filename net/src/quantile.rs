@@ -1,9 +1,10 @@
-//! How long 95 of 100 answers take, followed answer by answer in four bytes.
+//! A streaming estimate of the 95th percentile of latency, in four bytes.
 //!
-//! An answer that took longer than the estimate raises it by a fixed factor, any other lowers it by the
-//! nineteenth root of that factor; both are balanced where one answer in twenty is longer. This is the
-//! stochastic approximation of a quantile by H. Robbins and S. Monro ("A stochastic approximation method",
-//! 1951), on a scale of logarithms, so that the steps suit microseconds and seconds alike.
+//! An answer that took longer than the estimate raises it by a fixed factor, any other lowers it by
+//! the nineteenth root of that factor; both are balanced where one answer in twenty is longer. This
+//! is the stochastic approximation of a quantile by H. Robbins and S. Monro ("A stochastic
+//! approximation method", 1951), on a scale of logarithms, so that the steps suit microseconds and
+//! seconds alike.
 
 use std::time::Duration;
 

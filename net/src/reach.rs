@@ -1,8 +1,8 @@
-//! Which other nodes this node reaches, known to all of its cores. Each core keeps connections of its own; here
-//! one learns that another has found a node again which it still looks for itself.
+//! Peer reachability, shared by a node's cores. Each core has its own connections, and learns here
+//! when another core has reconnected to a node.
 //!
-//! Invariant: a node returns when its first lane to any core is connected after a time without any, so an
-//! outage ends once, and lanes that follow are no news.
+//! Invariant: a node counts as reconnected only when its number of connected channels, over all
+//! cores, rises from zero. Each outage therefore ends exactly once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use crate::node::NodeIndex;
 use crate::wire::handshake::Identity;
 
-/// Shared by the cores of one node. All clones are one.
+/// Peer reachability, shared by the cores of one node through clones.
 #[derive(Clone)]
 pub struct Reach {
     nodes: Arc<[Reached]>,
@@ -24,7 +24,7 @@ struct Reached {
     returns: AtomicU32,
 }
 
-/// A lane while it is connected.
+/// Counts a channel as connected until dropped.
 pub struct Connected {
     reach: Reach,
     node: NodeIndex,
@@ -39,12 +39,12 @@ impl Reach {
         }
     }
 
-    /// From now on nodes are refused that do not speak `version`, or a later one.
+    /// Rejects nodes that support neither `version` nor a later one from now on.
     pub fn require(&self, version: u8) {
         self.version_oldest.fetch_max(version, Ordering::AcqRel);
     }
 
-    /// What this node says of itself now: `identity`, without the versions that will not do any more.
+    /// `identity` without the protocol versions that are no longer accepted.
     pub fn narrow(&self, mut identity: Identity) -> Identity {
         let required = self.version_oldest.load(Ordering::Acquire);
         identity.versions.oldest = identity.versions.oldest.max(required);
@@ -62,7 +62,7 @@ impl Reach {
         self.of(node).returns.load(Ordering::Acquire)
     }
 
-    /// A lane to the node is connected, until what is returned is dropped.
+    /// Counts a channel to the node as connected until the result is dropped.
     pub fn connected(&self, node: NodeIndex) -> Connected {
         let reached = self.of(node);
         if reached.lanes.fetch_add(1, Ordering::AcqRel) == 0 {

@@ -1,7 +1,7 @@
-//! What a key's head is, judged from what drives tell of it: a pure function of their digests.
+//! Determines a key's head as a pure function of the drives' digests.
 //!
-//! The head is the highest certified slot, unless a slot above may have been decided without anybody
-//! having said so yet. `docs/internals/protocol.md`, "Reading", has the proof.
+//! The head is the highest certified slot, unless a higher slot may be decided but not yet
+//! certified. `docs/internals/protocol.md`, "Reading", has the proof.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};

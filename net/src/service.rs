@@ -1,7 +1,8 @@
-//! The accepting end of a connection between nodes: trust first, then requests to the drives of this
-//! node, and calls to the node itself.
+//! The server side of a peer connection: authenticates the peer, then serves drive requests and
+//! node calls.
 //!
-//! Invariant: nothing beyond the handshake is read of a connection that has not proved the secret.
+//! Invariant: nothing beyond the handshake is read until the peer has proved that it knows the
+//! secret.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -38,8 +39,8 @@ pub enum Ended {
     Lost(End),
 }
 
-/// Serves a connection until it ends, and drops `untrusted` when it has proved the secret. Says who it
-/// was, where that was found out.
+/// Serves a connection until it ends, and drops `untrusted` once the peer is authenticated. Returns
+/// the peer's identity if known.
 pub async fn serve<R: Runtime, S: Stream>(
     runtime: R,
     stream: S,
@@ -119,7 +120,7 @@ async fn serve_trusted<R: Runtime, S: Stream>(
             Ok(())
         }
         Frame::Answers(_) | Frame::CallAnswer(..) => {
-            Err(Malformed("an answer to nothing that was asked"))
+            Err(Malformed("reply without a matching request"))
         }
     };
     link.run(stream, take).await

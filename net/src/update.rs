@@ -1,14 +1,15 @@
-//! One write of one key, as a pure state machine: its record is proposed in the slot after the head;
-//! where another record won that slot, it is tried in the next one, if the caller still wants it there.
+//! One write of one key, as a pure state machine: its record is proposed in the slot after the
+//! head; where another record won that slot, it is tried in the next one, if the caller still wants
+//! it there.
 //!
-//! The rule that everything here serves (I2 of docs/internals/protocol.md): a record is decided in at most one
-//! slot. So it moves on only from a slot that is known to be decided for another record, or in which no
-//! drive can hold it; a machine that cannot learn the outcome says so, and may go on in that slot
-//! ([`Update::resume`]), but its record is not to be given to another machine.
+//! Invariant (I2 of docs/internals/protocol.md): a record is decided in at most one slot. So it
+//! moves on only from a slot that is known to be decided for another record, or in which no drive
+//! can hold it; a machine that cannot learn the outcome reports that, and may continue in that slot
+//! ([`Update::resume`]), but its record must not be passed to another machine.
 //!
-//! It proposes in a slot only under the generation under which the key was read, and goes on there only until that has
-//! expired. After that it goes by a new read of the key ([`Update::reread`]). Where the slot needs a bridge, it has one
-//! decided first.
+//! It proposes in a slot only under the generation under which the key was read, and continues
+//! there only until that has expired. After that it needs a new read of the key
+//! ([`Update::reread`]). Where the slot needs a bridge, it has one decided first.
 
 use std::hash::{Hash, Hasher};
 
@@ -50,7 +51,7 @@ pub enum Outcome {
     Ended(Ended),
 }
 
-/// What a new read of its key tells a write whose first read has expired.
+/// The result of rereading the key for a write whose first read expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fate {
     /// Its slot is still the next one, or has its record: the machine may be resumed.
@@ -91,8 +92,8 @@ enum Stage {
     Confirming(Confirming),
 }
 
-/// Somebody else had the record decided: before that counts as success, its shards are made durable
-/// and counted.
+/// The stage after another proposer decided this record: its shards are made durable and counted
+/// before the write succeeds.
 #[derive(Clone)]
 struct Confirming {
     slot: Slot,
@@ -232,7 +233,7 @@ impl<J: Fn(Option<&Head>) -> Wish> Update<J> {
         self.ground = ground;
     }
 
-    /// Whether the read that the write goes by is too old under `ground`.
+    /// Whether the write's read of the key has expired under `ground`.
     pub fn has_expired(&self, ground: &Ground) -> bool {
         generation::has_expired(self.generation, ground.generation)
     }

@@ -1,4 +1,5 @@
-//! The state of a key as the index keeps it: for each slot flags, the record, its number, the ballots that are not 0.
+//! The index encoding of a key's state: per slot, the flags, record, slot number and non-zero
+//! ballots.
 
 use super::{KeyState, SlotState};
 use crate::format::{Fields, MalformedEntry, put_number};

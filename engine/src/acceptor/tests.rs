@@ -233,11 +233,11 @@ fn a_broken_rule_is_named_and_a_state_that_breaks_one_is_not_read() {
     assert_eq!(sound.broken_rule(&sound), None);
 
     let of_change: [Mistake; 7] = [
-        ("the head went back", |key| drop(key.slots.remove(0))),
-        ("a promise went back", |key| {
+        ("the head moved to an earlier slot", |key| drop(key.slots.remove(0))),
+        ("the promised ballot decreased", |key| {
             (key.slots[1].promised, key.slots[1].accepted) = (ballot(2), None);
         }),
-        ("an accepted ballot went back", |key| {
+        ("the accepted ballot decreased", |key| {
             key.slots[1].accepted = Some((ballot(2), data(2)));
         }),
         ("two records were accepted at one ballot", |key| {
@@ -246,8 +246,8 @@ fn a_broken_rule_is_named_and_a_state_that_breaks_one_is_not_read() {
         ("a slot was decided for two records", |key| {
             key.slots[0].accepted = Some((Ballot::FAST, data(9)));
         }),
-        ("a record was forgotten that may have been decided", |key| key.slots[1].accepted = None),
-        ("a slot was forgotten that nothing supersedes", |key| key.slots.truncate(1)),
+        ("a possibly decided record was dropped", |key| key.slots[1].accepted = None),
+        ("a slot was dropped without being superseded", |key| key.slots.truncate(1)),
     ];
     let of_state: [Mistake; 6] = [
         ("slots do not ascend", |key| key.slots[1].slot = ONE),
@@ -260,7 +260,7 @@ fn a_broken_rule_is_named_and_a_state_that_breaks_one_is_not_read() {
             let slot = SlotState { slot: Slot { sequence: 0, ..ONE }, ..key.slots[1].clone() };
             key.slots.insert(0, slot);
         }),
-        ("more than two records stand below the head", |key| {
+        ("more than two records are kept below the head", |key| {
             for sequence in 2..5 {
                 let slot = SlotState { slot: Slot { sequence, ..ONE }, ..key.slots[0].clone() };
                 key.slots.insert(sequence as usize - 1, slot);

@@ -1,12 +1,12 @@
-//! Which blocks of an arena are taken: plain bookkeeping, no memory.
+//! The slab allocator of a buffer arena. It tracks block numbers and owns no memory.
 //!
-//! The arena is cut into slabs of [`SLAB_BLOCKS`] blocks. A slab that is in use serves one size
-//! class; when its last place is given back it may serve any class again. Slabs are taken from the
-//! lowest address upwards, so that places in use gather in few slabs and the others become whole.
+//! The arena is divided into slabs of [`SLAB_BLOCKS`] blocks. A slab serves one size class until
+//! its last allocation is freed. Slabs are used from the lowest address up, so allocations
+//! concentrate in few slabs and the others empty out.
 //!
-//! 257 is a class of its own because a run of an extent is 256 data blocks and their checksum
-//! block, which a power of two would double. Four such runs fill a slab, and every power of two up
-//! to 512 leaves at most four blocks of it unused.
+//! 257 is its own class because a run has 256 data blocks and a checksum block, which rounding to a
+//! power of two would double. Four runs fill a slab, and every power of two up to 512 wastes at
+//! most four blocks of it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,6 +1,7 @@
-//! The checkpoints of format 1: runs of pages of entries, as the journal has them, and a manifest that lists the pages.
-//! Of what several runs say of something the last one counts. All of it is read when such a drive opens, and it is
-//! carried on for as long as a release may return that knows no other (`drive/former.rs`).
+//! Format 1 checkpoints: runs of pages of journal entries, and a manifest that lists the pages.
+//!
+//! Later runs override earlier ones. A format 1 drive reads the whole checkpoint when it opens, and
+//! keeps writing this form while a rollback to a format 1 build is possible.
 
 use bytes::BufMut;
 

@@ -1,8 +1,8 @@
-//! The CRC64-NVME of a body that passes by. Its blocks are checksummed anyway where they go to drives: what
-//! is known of them is put together, and they are not looked at a second time.
+//! Incremental CRC64-NVME of a streamed body. It combines the block CRCs already computed for the
+//! drives, so the data is not read twice.
 //!
-//! The CRC of two texts, one behind the other, is that of the first, taken past as many zero bytes as the
-//! second has, plus that of the second. Taking it past a whole block is a fixed linear map.
+//! The CRC of a concatenation is the CRC of the first part, advanced over as many zero bytes as the
+//! second has, plus the CRC of the second. Advancing over one block is a fixed linear map.
 
 use crc_fast::{CrcAlgorithm, Digest};
 

@@ -1,10 +1,11 @@
-//! The CRC64-NVME of one block by carry-less multiplication of 256 bits, for processors that have that and no AVX-512
-//! (Zen 3, Alder Lake): crc-fast multiplies 128 bits there, at half the rate. A home of `unsafe`, for vector loads and
-//! for the call that needs these instructions.
+//! The CRC64-NVME of one block by carry-less multiplication of 256 bits, for processors that have
+//! that and no AVX-512 (Zen 3, Alder Lake): crc-fast multiplies 128 bits there, at half the rate.
+//! This module uses `unsafe` for vector loads and for the call that needs these instructions.
 //!
-//! Sixteen bytes times x^n, reduced, may be added to those n bits further on without changing the CRC. So the block is
-//! folded into its last sixteen bytes, which Barrett's method divides (Gopal and others, "Fast CRC computation for
-//! generic polynomials using PCLMULQDQ instruction", 2009). The highest power stands in the lowest bit throughout.
+//! Sixteen bytes times x^n, reduced, may be added to those n bits further on without changing the
+//! CRC. So the block is folded into its last sixteen bytes, which Barrett's method divides (Gopal
+//! and others, "Fast CRC computation for generic polynomials using PCLMULQDQ instruction", 2009).
+//! The highest power is in the lowest bit throughout.
 
 use std::arch::x86_64::{
     __m128i, __m256i, _MM_HINT_T0, _mm_clmulepi64_si128, _mm_extract_epi64, _mm_prefetch,

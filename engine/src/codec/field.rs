@@ -1,10 +1,11 @@
-//! The arithmetic of rebuilding: by which factors a lost piece is the sum of others, and what a factor
-//! does to a byte.
+//! Galois field arithmetic for reconstruction: the factors that express a lost piece as a sum of
+//! others, and the byte map of each factor.
 //!
-//! reed-solomon-simd writes GF(2^16) in a Cantor basis, where the numbers below 256 are the subfield
-//! GF(2^8). Shards stand at such points, so every factor is one too. An element with the bytes `low` and
-//! `high` is `a + high * 0x100` with `a = low + twist(high)`, and a factor multiplies `a` and `high` each
-//! by itself. So between two twists the code is one of bytes, at half the cost.
+//! reed-solomon-simd writes GF(2^16) in a Cantor basis, where the numbers below 256 are the
+//! subfield GF(2^8). Shards are evaluations at such points, so every factor is one too. An element
+//! with the bytes `low` and `high` is `a + high * 0x100` with `a = low + twist(high)`, and a factor
+//! multiplies `a` and `high` each by itself. So between two twists the code operates on bytes, at
+//! half the cost.
 
 use std::sync::LazyLock;
 

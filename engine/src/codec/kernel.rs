@@ -1,11 +1,12 @@
-//! Sums of pieces times factors ([`super::field`]). Each source is read once where it stands, for up to four
-//! sums, which stay in registers until they are whole.
+//! SIMD kernels that sum pieces multiplied by factors ([`super::field`]). Each source is read once,
+//! in place, for up to four sums, which stay in registers until complete.
 //!
-//! There is one loop. An instruction set adds only how it loads, stores, adds and maps bytes, and is used
-//! only after it gave the bytes of plain code for every factor and every byte on this very processor.
+//! All instruction sets share one loop and supply only load, store, add and byte mapping. An
+//! instruction set is used only after a self-test on this CPU has matched the scalar code for every
+//! factor and byte.
 //!
-//! `unsafe` stands here for two reasons only: vector instructions that were found to be there, and
-//! arrays of bytes taken as vectors of the same size.
+//! `unsafe` is used only for vector instructions detected at run time, and to cast byte arrays to
+//! vectors of the same size.
 
 use std::sync::LazyLock;
 

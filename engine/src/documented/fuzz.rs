@@ -1,5 +1,6 @@
-//! The examples, spoiled, before every decoder of what stands on a drive: none panics, and what one takes is the same
-//! when it is written and read again. Checksums are passed by, as if they had failed to notice.
+//! Fuzzes every on-disk decoder with mutations of the documented examples. No decoder may panic,
+//! and accepted input must survive a round trip. Checksums are bypassed, as if they had missed the
+//! corruption.
 
 use std::rc::Rc;
 

@@ -1,9 +1,8 @@
-//! The short way of the requests that make up almost all of what a drive is asked: what they do is done in
-//! memory within the call, and what is left is to wait until it is durable, or nothing. No task, no
-//! future, and no copy of the request is made for them.
+//! The fast path for the most common drive requests. They execute in memory within the call, and at
+//! most wait for durability afterwards. They need no task, future or copy of the request.
 //!
-//! A request that has to wait before it may begin (for room in the journal), that reads the storage, or
-//! that a drive in its present state refuses, goes the long way: nothing was done then.
+//! A request falls back to the slow path, without side effects, if it must wait for journal space,
+//! reads the storage, or is refused in the drive's current state.
 
 use std::rc::Rc;
 
@@ -19,7 +18,7 @@ use crate::seam::{Runtime, Storage};
 use crate::turns::AT_ONCE;
 use crate::units::Key;
 
-/// How far a request came within the call.
+/// The result of the fast path for a request.
 #[derive(Debug)]
 pub enum Begun {
     Answered(Reply),

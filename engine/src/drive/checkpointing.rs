@@ -1,18 +1,18 @@
-//! Writing a checkpoint, in steps between which other requests are served:
+//! Writes checkpoints. Other requests are served between the steps:
 //!
-//! 1. note the boundary in the journal;
+//! 1. record the boundary in the journal;
 //! 2. pack the small payloads that only the journal holds ([`super::packing`]);
-//! 3. freeze what has changed in the index, and write it as a run ([`super::runs`]);
-//! 4. wait until the journal holds every change that the run shows;
-//! 5. write both copies of the manifest; flush; write the superblock, which flushes too;
-//! 6. free the journal up to the boundary, and the pieces that the manifest does without.
+//! 3. freeze the index changes and write them as a run ([`super::runs`]);
+//! 4. wait until the journal holds every change in that run;
+//! 5. write both manifest copies, flush, and write the superblock, which flushes too;
+//! 6. free the journal up to the boundary, and the pieces that the manifest no longer lists.
 //!
-//! Where the drive's [`crate::veil`] is being exchanged, the veiled keys are set anew first, and checkpoints follow each
-//! other until that is over.
+//! During a drive key rotation, the encrypted keys are rewritten first, and checkpoints repeat
+//! until the rotation is complete.
 //!
-//! Until step 5 is done the former checkpoint and the whole journal stand. When a step before it
-//! fails, the next checkpoint goes on from what was reached. When writing the superblock
-//! fails, nobody knows which checkpoint counts: the drive is fenced.
+//! The previous checkpoint and the whole journal remain valid until step 5 completes. If an earlier
+//! step fails, the next checkpoint resumes from there. If the superblock write fails, either
+//! checkpoint may be current, so the drive is fenced.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -314,7 +314,7 @@ impl State {
             tracing::info!(
                 set = written.set.0,
                 position = written.position,
-                "drive went over to format {FORMAT}: releases before this one cannot open it any more"
+                "drive upgraded to format {FORMAT}: builds that support only older formats can no longer open it"
             );
         }
         self.superblock.format = written.format;

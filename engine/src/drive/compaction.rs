@@ -1,11 +1,14 @@
-//! Compaction: what lives in mostly dead segments moves together, so that they become empty. The index says
-//! what stands in each, and less than half of it lives: so it costs less than it frees, however large the drive is.
-//! Only a drive that refuses new objects, or soon would, pays more for room: up to three times.
+//! Compaction: moves live data out of mostly dead segments so that they can be reused.
 //!
-//! Payload is copied with its checksums verified, flushed, and then journaled at its new place; the
-//! old one is given up when that is durable. What changed hands meanwhile stays as it is. Payload
-//! that is corrupt or unreadable stays where it is and is reported for healing ([`Drive::take_unsound`]). The rest of
-//! its segment is moved, and the segment is [set aside](super::set_aside) while compaction goes on with others.
+//! The index lists each segment's contents, and only segments less than half live are chosen, so
+//! compaction copies less than it frees at any drive size. A full or nearly full drive copies more:
+//! up to three times the space freed.
+//!
+//! A payload is verified, copied, flushed and then journaled at its new location. The old location
+//! is freed once that entry is durable. A payload that changed in the meantime is left alone. A
+//! corrupt or unreadable payload stays in place and is reported for healing
+//! ([`Drive::take_unsound`]). The rest of its segment is moved, and the segment is deferred while
+//! compaction continues with others.
 
 use std::rc::Rc;
 

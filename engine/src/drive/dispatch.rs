@@ -1,4 +1,4 @@
-//! Which requests a drive serves in its present condition, and which method answers each.
+//! Request dispatch: checks that the drive's state allows a request, and routes it to its handler.
 
 use std::rc::Rc;
 

@@ -1,5 +1,6 @@
-//! The step from one data file to several. A release that knows only one file would miss what stands in the others,
-//! so the superblock takes a format that such a release refuses before the storage makes its second file.
+//! The transition from one data file to several. A release that supports only one file would miss
+//! the data in the others, so the superblock switches to a format that it rejects before the second
+//! file is created.
 
 use super::Drive;
 use crate::error::{Error, Result};
@@ -36,8 +37,8 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         tracing::info!(
             set = next.set.0,
             position = next.position,
-            "drive continues in a further data file and has format {} now: releases that know only one \
-             data file refuse it",
+            "drive extended with an additional data file and upgraded to format {}: releases \
+             before 0.2.0 can no longer open it",
             next.stored_format()
         );
         Ok(())

@@ -1,9 +1,9 @@
-//! A drive of format 1, until its set says that no node needs that any more.
+//! Keeps a drive in format 1 until its erasure set decides that no node needs that format.
 //!
-//! Its runs are read into a new index when it opens. That index is written and merged like any other, but no manifest
-//! names it: to format 1 it stands in free room. Checkpoints add a run of format 1 as well, so the release before
-//! may take the drive back at any time. To go over is one checkpoint that names the tree and not those runs; wherever
-//! that is cut, the drive is whole in the one format or the other.
+//! Opening loads the format 1 runs into a new index. That index is written and merged as usual, but
+//! no manifest lists it, so format 1 sees its blocks as free. Each checkpoint also adds a format 1
+//! run, which allows a rollback at any time. The upgrade is one checkpoint that lists the tree
+//! instead of those runs. A crash at any point leaves the drive valid in one of the two formats.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -37,7 +37,7 @@ pub(super) struct Former {
 }
 
 impl<R: Runtime, S: Storage> Drive<R, S> {
-    /// Goes over to the present format, for good.
+    /// Upgrades the drive to the current format, irreversibly.
     pub async fn leave_former_format(self: &Rc<Self>) -> Result<()> {
         match &mut self.state.borrow_mut().former {
             Some(former) => former.is_left = true,

@@ -1,5 +1,5 @@
-//! Looking at a drive without changing anything on it, for `basalt inspect`. The drive must not be
-//! open elsewhere, or what is found may be half of a change.
+//! Read-only inspection of a drive, for `basalt inspect`. The drive must not be open elsewhere, or
+//! the result may show a partial update.
 
 use super::Selection;
 use super::opening::Loaded;
@@ -26,7 +26,7 @@ const MEMORY_BYTES: u64 = 256 << 20;
 /// Payloads that are looked up at once.
 const PAYLOADS_AT_ONCE: usize = 1024;
 
-/// A drive as it stands.
+/// A read-only view of a drive.
 pub struct Inspection<'a, S> {
     storage: &'a S,
     copies: Copies,
@@ -49,7 +49,7 @@ pub struct SegmentUse {
     pub live_bytes: u64,
 }
 
-/// What the checksums of all payloads say.
+/// The result of verifying all payloads.
 #[derive(Clone, Default, Debug)]
 pub struct Verified {
     pub payloads: u64,
@@ -87,7 +87,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
         Reader { storage: self.storage, state: &self.loaded.state, durable: 0, turn: nobody }
     }
 
-    /// The superblock that counts.
+    /// The current superblock.
     pub fn superblock(&self) -> &Superblock {
         self.copies.chosen().expect("checked when it was read")
     }
@@ -104,11 +104,11 @@ impl<'a, S: Storage> Inspection<'a, S> {
             bytes: state.index_extents().map(|extent| extent.length.bytes()).sum(),
         }
     }
-    /// Where the index stands, and its manifest.
+    /// Where the index is stored, and its manifest.
     pub fn index_extents(&self) -> Vec<Extent> {
         self.loaded.state.borrow().index_extents().collect()
     }
-    /// Where the readable copies of the manifest stand.
+    /// Where the readable copies of the manifest are stored.
     pub fn manifest_extents(&self) -> Vec<Extent> {
         self.loaded.state.borrow().manifest.clone()
     }
@@ -123,7 +123,7 @@ impl<'a, S: Storage> Inspection<'a, S> {
         let now = (length < needed).then_some(BlockIndex(length.0));
         now.into_iter().chain(files.truncated_at).min()
     }
-    /// What is missing, if the drive lost something that it once held, of all that was looked at so far.
+    /// The data loss found so far, if any.
     pub fn damage(&self) -> Option<Error> {
         let state = self.loaded.state.borrow();
         let lost = state.index.tree.losses.iter().next().map(|lost| &lost.error);
@@ -195,13 +195,13 @@ impl<'a, S: Storage> Inspection<'a, S> {
         self.reader().walk(&mut rows, &mut visit).await.map(|()| found)
     }
 
-    /// Where a payload stands, if it is here.
+    /// Where a payload is stored, if it is here.
     pub async fn payload(&self, payload: PayloadId) -> Result<Option<Held>> {
         self.reader().recall(&Needs::payload(&payload)).await?;
         Ok(self.loaded.state.borrow().index.held(payload).cloned())
     }
 
-    /// Reads all rows of the index, and says in what they do not agree.
+    /// Reads all index rows and reports inconsistencies.
     pub async fn audit(&self) -> Result<Option<String>> {
         let mut audit = Audit::default();
         for mut rows in Table::ALL.map(|table| Scan::of(&[table], &[])) {

@@ -1,5 +1,6 @@
-//! Formatting a drive, and opening it: superblock, manifest, counts, journal. Of the keys and payloads only those
-//! are read that the journal is about, so it takes no longer where there are more.
+//! Formats and opens a drive: superblock, manifest, counters, journal. Opening reads only the keys
+//! and payloads that the journal refers to, so its duration does not depend on the number of
+//! objects.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -53,7 +54,7 @@ const ZERO_FILL_BLOCKS: BlockCount = BlockCount(256);
 /// Entries for which the index is read side by side.
 const ENTRIES_AT_ONCE: usize = 256;
 
-/// What is written when a drive is formatted.
+/// The parameters for formatting a drive.
 #[derive(Clone, Debug)]
 pub struct Format {
     pub drive: DriveId,
@@ -191,7 +192,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         })
     }
 
-    /// Whether what a damaged drive lacked can be read by now.
+    /// Whether a damaged drive's missing data has become readable.
     pub async fn is_whole_by_now(self: &Rc<Self>) -> bool {
         self.contain(self.reads_whole(), |_| false).await
     }
@@ -216,7 +217,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
 
     async fn begin_life(self: &Rc<Self>) -> Result<()> {
         if let Some(damage) = self.damaged() {
-            tracing::error!(%damage, "the drive is damaged: it only reads");
+            tracing::error!(%damage, "the drive is damaged and serves reads only");
             return Ok(());
         }
         self.measure_capacity().await;
@@ -256,7 +257,7 @@ pub(super) async fn zero_journal<S: Storage>(storage: &S, journal: Extent) -> Re
     storage.flush().await
 }
 
-/// What a drive says of itself when it is read.
+/// The state loaded from a drive.
 pub(super) struct Loaded {
     pub(super) state: RefCell<State>,
     /// Where the journal goes on.

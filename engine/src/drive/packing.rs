@@ -1,4 +1,5 @@
-//! Packing small payloads into segments, one behind the other: out of the journal, or out of a segment that is emptied.
+//! Packs small payloads contiguously into segments, from the journal or from a segment under
+//! compaction.
 
 use std::ops::Bound;
 use std::rc::Rc;
@@ -19,8 +20,8 @@ const PACK_BYTES: usize = 1 << 20;
 /// Small payloads packed between two looks at which are still there.
 const PACK_AT_ONCE: usize = 1024;
 
-/// A small payload on its way into a segment, and what tells whether it is still where it was: the mutation that put
-/// it into the journal, or the place that it is copied from.
+/// A small payload being packed, with a token that detects concurrent changes: its journal mutation
+/// or its source location.
 type Packing<T> = (PayloadId, T, SmallShard);
 
 impl<R: Runtime, S: Storage> Drive<R, S> {

@@ -1,6 +1,6 @@
-//! Verifying the pieces of the index where they stand, and moving them. A corrupt page costs nothing if memory has it or
-//! if it can be derived: its piece is rewritten. Any other is recorded as lost, until it can be read again or the
-//! index is rebuilt ([`super::rebuild`]).
+//! Verifies and relocates the on-disk pieces of the index. A corrupt page costs nothing if memory
+//! has it or if it can be derived: its piece is rewritten. Any other is recorded as lost, until it
+//! can be read again or the index is rebuilt ([`super::rebuild`]).
 
 use std::rc::Rc;
 
@@ -39,13 +39,13 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.unreadable_pages() > 0 || self.state.borrow().index.tree.losses.has_rewrites()
     }
 
-    /// Rewrites the pieces whose guide or filter is corrupt, and reads the lost pages again. Returns why the first of
-    /// those that stay lost cannot be read.
+    /// Rewrites the pieces whose index block or filter is corrupt, and reads the lost pages again.
+    /// Returns why the first of those that stay lost cannot be read.
     pub async fn reread_index(self: &Rc<Self>) -> Option<Error> {
         let pieces = self.state.borrow_mut().index.tree.losses.take_rewrites();
         for piece in pieces.iter().take_while(|_| self.check_sound().is_ok()) {
             if let Err(error) = self.verify_piece(piece).await {
-                tracing::debug!(%error, "a piece of the index was not written anew");
+                tracing::debug!(%error, "rewriting an index piece failed");
             }
         }
         let lost = self.state.borrow().lost_pages();
@@ -112,7 +112,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
                     };
                     let superblock = &self.state.borrow().superblock;
                     let (set, position) = (superblock.set.0, superblock.position);
-                    tracing::error!(set, position, %error, "the index of a drive is wrong where it stands; it is written anew");
+                    tracing::error!(set, position, %error, "corrupt index page found on the drive; rewriting it");
                     substitute
                 }
                 read => read?,

@@ -1,9 +1,9 @@
-//! The entry points of a drive, with panics contained: a panic in a drive's code fences that drive and fails the call.
-//! The caller's task goes on, and so do the other drives that it serves.
+//! The entry points of a drive, with panics contained: a panic in a drive's code fences that drive
+//! and fails the call. The caller's task goes on, and so do the other drives that it serves.
 //!
-//! A panic may leave the drive's memory half changed. A fenced drive never writes or reports that memory again, and its
-//! host reopens it from the storage. The simulation contains nothing ([`Spawn::contains_panics`]): there a panic
-//! fails the seed.
+//! A panic may leave the drive's memory half changed. A fenced drive never writes or reports that
+//! memory again, and its supervisor reopens it from the storage. The simulation does not catch
+//! panics ([`Spawn::contains_panics`]): there a panic fails the seed.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -69,7 +69,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         self.contain(step, Err).await
     }
 
-    /// Has a drive that is not in use take over a map in which it does not vote.
+    /// Installs, on a drive that is not in use, a map in which it does not vote.
     pub async fn rejoin(self: &Rc<Self>, map: SetMap) -> Result<()> {
         self.contain(self.rejoin_uncontained(map), Err).await
     }

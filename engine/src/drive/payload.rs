@@ -1,4 +1,4 @@
-//! Payload that is here: reading it, giving it up.
+//! Reads and frees the payloads stored on a drive.
 
 use std::rc::Rc;
 
@@ -92,7 +92,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let mut state = self.state.borrow_mut();
             let is_here = state.index.held(payload).is_some();
             if is_here && state.readers.may_want(payload, self.runtime.now()) {
-                return Err(Error::Unavailable { reason: "somebody reads the payload" });
+                return Err(Error::Unavailable { reason: "the payload is being read" });
             }
         }
         let free =
@@ -330,7 +330,7 @@ impl State {
             return mutation;
         }
         let (set, position) = (self.superblock.set.0, self.superblock.position);
-        tracing::warn!(set, position, %payload, "shard is wrong; repair will replace it");
+        tracing::warn!(set, position, %payload, "shard is corrupt; healing will replace it");
         for key in needed_by {
             let updated = self.index.update(key, |state| state.unsettle());
             if updated.changed {

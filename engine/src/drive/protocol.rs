@@ -1,8 +1,8 @@
-//! The slot protocol: the acceptor's answers, made durable before they are given.
+//! The drive's side of the slot protocol: makes the acceptor's state durable before replying.
 //!
-//! Buckets that are closing: no record of such a bucket is accepted any more, not even one that is being
-//! recovered. So once R voting drives are closed nothing is decided in it that was not decided before,
-//! and that a listing sees.
+//! A drive accepts no record for a closing bucket, not even during recovery. Once R voting drives
+//! have closed the bucket, no new record can be decided in it, and a listing sees all earlier
+//! decisions.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -254,7 +254,7 @@ fn names_at_most(state: &KeyState) -> usize {
     state.records().map(Record::payload_count).sum()
 }
 
-/// What a step is about, apart from what it does.
+/// The parameters common to all protocol steps.
 struct Step<'a> {
     key: &'a Key,
     epoch: Epoch,
@@ -368,7 +368,7 @@ impl State {
             is_wanted && self.index.sound(payload).is_none() && self.index.is_named(payload);
         if missing && !copy.is_copy_of(&record.payload(0)) {
             // What stands here may be sound, and nothing takes its place that is not.
-            tracing::warn!(%payload, key = ?step.key, "a copy that is not as it was written is refused");
+            tracing::warn!(%payload, key = ?step.key, "rejected an object copy that failed its checksum");
         } else if missing {
             let place = Place::Journal { checksum: copy.checksum, bytes: copy.bytes.clone() };
             let origin = Origin {

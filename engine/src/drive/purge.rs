@@ -1,9 +1,10 @@
-//! A drive's part in the purge (`docs/internals/protocol.md`, "Purge"): telling what is spent, and forgetting it.
+//! The drive's side of the purge (`docs/internals/protocol.md`, "Purge"): reports and removes
+//! purgeable keys.
 //!
 //! Invariants:
-//! - A key is told to be spent only when that is durable, its certificate included.
-//! - A key is purged only under the map of who asks for it, and only if nothing has happened to it since.
-//! - A drive that was left behind by its set never has both its old keys and a present map.
+//! - A key is reported as purgeable only when that state is durable, including its certificate.
+//! - A key is purged only under the requester's map, and only if it has not changed since.
+//! - A drive that fell behind its erasure set never holds both its old keys and a current map.
 
 use std::rc::Rc;
 
@@ -129,7 +130,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             return Ok(());
         }
         let error = Error::Unavailable {
-            reason: "its set has purged deleted keys without it; it has to join anew",
+            reason: "it missed a purge of deleted keys and must rejoin its erasure set",
         };
         self.fence(error.clone());
         Err(error)

@@ -1,8 +1,8 @@
-//! Payloads of which somebody has read a piece not long ago, and may want the next one, or which somebody said that
-//! they are about to read. What is overwritten or deleted meanwhile stays here until nobody wants it.
+//! Tracks payloads that were read recently or announced for reading. If such a payload is
+//! overwritten or deleted, the drive keeps it until its readers are done.
 //!
-//! A payload that stays is an orphan: it is here, no record names it, and whoever sweeps orphans has it freed. So
-//! nothing of this has to be durable.
+//! A kept payload is an orphan: no record references it, and the orphan sweep frees it. This state
+//! therefore need not be durable.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::seam::Moment;
 use crate::units::PayloadId;
 
-/// A payload is kept for at least so long after somebody has read of it, and for twice as long at most.
+/// The minimum time a payload is kept after a read. The maximum is twice as long.
 pub const KEPT_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Default, Debug)]

@@ -1,11 +1,12 @@
-//! Reading the pages that the index lacks, until it has its answer.
+//! Loads index pages from the drive until a lookup can be answered.
 //!
-//! What was recalled is at hand until the caller waits for something else: a step calls [`Reader::recall`] last
-//! before it begins. Pages are read without pins: where a piece was given up or moved meanwhile, whatever stands in
-//! its place fails the checksum, and the index is asked again.
+//! Loaded rows stay cached only until the caller's next `await`, so a step calls [`Reader::recall`]
+//! immediately before it starts. Pages are read without pinning: if a piece was freed or moved
+//! meanwhile, the new content fails the checksum and the lookup is retried.
 //!
-//! Any other page that fails costs only the requests that need it. A filter is bypassed, a guide is derived from its
-//! leaves, and a leaf is recorded as lost ([`crate::tree::lost`]) until it can be read again or the index is rebuilt.
+//! Any other failed page affects only the requests that need it. A filter is bypassed, an index
+//! block is derived from its leaves, and a leaf is recorded as lost ([`crate::tree::lost`]) until
+//! it is readable again or the index is rebuilt.
 
 use std::cell::RefCell;
 use std::ops::Range;

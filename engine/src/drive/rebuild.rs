@@ -1,18 +1,20 @@
 //! Rebuilding the index of a drive that has lost pages of it. The drive is closed meanwhile.
 //!
-//! A new index is written beside the old one, from every key and payload row that is still known and from the journal.
-//! All other tables and the counts follow from those. Keys that a lost page may have held come from the other drives
-//! ([`Peers`]). Shards whose rows are lost count as missing, and healing rebuilds them.
+//! A new index is written beside the old one, from every key and payload row that is still known
+//! and from the journal. All other tables and the counts follow from those. Keys that a lost page
+//! may have held come from the other drives ([`Peers`]). Shards whose rows are lost count as
+//! missing, and healing rebuilds them.
 //!
 //! Invariants:
-//! - A lost key is restored only under a map that is newer than any under which this drive has voted, and the drive
-//!   opens with that map. So every ballot that counted a lost promise or acceptance has ended, and the restored head
-//!   includes whatever such a ballot may have decided.
-//! - Where its set can decide no newer map without it, the drive takes a new id instead, and leaves the lost keys out. It
-//!   then joins like a replacement, and votes only after it was healed.
-//! - A shard is given up only where the other drives can rebuild it, and its page is still unreadable at the end.
-//! - Nothing that the old index knows of is overwritten before the new superblock is durable. A rebuild that fails or
-//!   is cut leaves the drive as it was.
+//! - A lost key is restored only under a map that is newer than any under which this drive has
+//!   voted, and the drive opens with that map. So every ballot that counted a lost promise or
+//!   acceptance has ended, and the restored head includes whatever such a ballot may have decided.
+//! - Where its set can decide no newer map without it, the drive takes a new id instead, and leaves
+//!   the lost keys out. It then joins like a replacement, and votes only after it was healed.
+//! - A shard is dropped only if the other drives can rebuild it, and its page is still unreadable
+//!   at the end.
+//! - Nothing that the old index knows of is overwritten before the new superblock is durable. A
+//!   rebuild that fails or is interrupted leaves the drive as it was.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -46,7 +48,7 @@ use crate::turns::{AT_ONCE, Turns};
 use crate::units::{BlockCount, DriveId, Incarnation, Key, PayloadId, Slot};
 
 const NOT_PRESENT_FORMAT: Error =
-    Error::Unavailable { reason: "it does not have the present format" };
+    Error::Unavailable { reason: "it has not been upgraded to the current format" };
 
 /// The keys behind `after`, up to and including `last`. `None` is no bound.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -381,7 +383,8 @@ impl<R: Runtime, S: Storage, T: AsyncFn(), P: Peers> Rebuild<'_, R, S, T, P> {
 
     /// Gives the drive a new id, if the peers allow that and can do without the lost shards of the keys in `ranges`.
     async fn give_up_vote(&mut self, ranges: Vec<KeyRange>) -> Result<()> {
-        let refusal = Error::Unavailable { reason: "its set has not decided a newer map" };
+        let refusal =
+            Error::Unavailable { reason: "its erasure set has not decided a newer drive map" };
         self.peers.new_id().await.ok_or(refusal.clone())?;
         for range in ranges {
             let mut rest = Some(range);

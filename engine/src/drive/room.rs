@@ -1,10 +1,12 @@
-//! Room on the drive: found, grown, measured anew, and kept free for what must always be possible.
+//! Free space management: allocation, growth, capacity refresh, and the reserve for operations that
+//! must always succeed.
 //!
-//! A deletion adds up to twice as much to the index as its key has there, and only a merge takes both away. Deletions
-//! may come faster than that, so no reserve alone is enough. Instead the room for a merge of all runs is kept. A drive
-//! that is full begins that merge early, and changes keep step with it: each piece lets in as many as make the next merge
-//! due when this one ends. Afterwards the index is about as long as before: a settled tombstone is no longer than the
-//! record that it replaces. What the store writes for itself is little, and goes first.
+//! A delete adds up to twice its key's size to the index, and only a merge reclaims both. Deletes
+//! can outpace merges, so no fixed reserve is enough. The drive instead reserves the space for a
+//! merge of all runs. A full drive starts that merge early and throttles changes to its progress:
+//! each merged piece admits just enough changes that the next merge is due when this one ends. The
+//! index then has about its previous size, because a settled tombstone is no larger than the record
+//! it replaces. Internal system writes are small and take priority.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! Writing the runs of the index, piece by piece, with turns for others in between: the one of a checkpoint, and in
-//! the background those that are merged ([`crate::tree::run`] says which).
+//! Writes index runs piece by piece, yielding in between: a checkpoint's run, and the background
+//! merges that [`crate::tree::run`] selects.
 //!
-//! No request waits for a merge, but for its next step on a drive that is full ([`super::room`]). One that falls behind
-//! takes longer turns; only where that does not help either, checkpoints wait, so that runs cannot become ever more.
+//! Requests do not wait for a merge, except for its next step on a full drive. A merge that falls
+//! behind yields less often. If that is not enough, checkpoints wait, which bounds the number of
+//! runs.
 
 use std::rc::Rc;
 

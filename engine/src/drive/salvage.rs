@@ -1,14 +1,14 @@
-//! Making a new drive of a damaged one, in its place: with every key and payload of which the index can still be
-//! read. Its set brings it the rest, as to any newcomer.
+//! Salvage: converts a damaged drive in place into a new drive that keeps every key and payload
+//! whose index rows are readable. Healing restores the rest, as for any learner.
 //!
 //! Invariants:
-//! - It has another id. What it had promised may be forgotten, so no map knows it, and it votes only once it was
-//!   compared with the others.
-//! - No row is taken over that a lost page may supersede: older runs may say what is not true any more.
-//! - Where not all of the journal could be applied, payloads may have moved since: only those are taken over that are
-//!   read and found sound.
-//! - Nothing that the damaged drive knows of is overwritten before the new superblock stands. Where this is cut or
-//!   given up, the drive is as damaged as it was.
+//! - The drive gets a new id, because it may have lost promises. No map contains that id, and the
+//!   drive votes only after it has been compared with the others.
+//! - No row that a lost page may supersede is kept, because older runs may be stale.
+//! - If the journal could not be fully applied, payloads may have moved, so only those that pass
+//!   verification are kept.
+//! - No data that the damaged drive references is overwritten before the new superblock is durable.
+//!   An interrupted or abandoned salvage leaves the drive as it was.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -32,7 +32,7 @@ use crate::tree::{Row, Subject, Table};
 use crate::turns::AT_ONCE;
 use crate::units::{DriveId, Key, PayloadId};
 
-/// How far it is, in keys and payloads.
+/// Salvage progress, in keys and payloads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Salvaged {
     pub kept: u64,
@@ -99,7 +99,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
         old.check_still_lost().await?;
         old.reader.state.borrow_mut().forget_index(&runtime);
         if !can_be_spared().await {
-            return Err(Error::Unavailable { reason: "its set cannot do without what it lost" });
+            return Err(Error::Unavailable {
+                reason: "the other drives of its erasure set cannot restore the data it lost",
+            });
         }
         drive.write_checkpoint(was.drive).await?;
         // No batch of the former drive counts, but a block that cannot be read would.
@@ -210,7 +212,7 @@ impl<'a, S: Storage, T: AsyncFn()> Old<'a, S, T> {
                 Err(error) => return Err(error),
                 Ok(_) => {
                     return Err(Error::Unavailable {
-                        reason: "what it could not read, it can now",
+                        reason: "its lost index pages are readable again",
                     });
                 }
             }

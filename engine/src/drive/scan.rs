@@ -1,5 +1,5 @@
-//! Scans, buckets, maps and the state of the drive. Each scan looks at a bounded number of things
-//! and says where to go on. It looks at a few at a time, and lets others have their turn.
+//! Handles requests for scans, buckets, maps and drive status. A scan examines a bounded number of
+//! rows, yields between batches, and returns a continuation point.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
@@ -20,7 +20,7 @@ use crate::tree::scan::Scan;
 use crate::turns::AT_ONCE;
 use crate::units::{Incarnation, Key, OperationId, PayloadId};
 
-/// Keys of a drive that are found without a look at the others.
+/// Subsets of keys that can be scanned without reading the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Selection {
     All,
@@ -230,7 +230,9 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             let mut state = self.state.borrow_mut();
             let is_claimed = by.is_none() || state.claims.get(&incarnation).copied() == by;
             if state.index.is_closed(incarnation) && !is_claimed {
-                return Err(Error::Unavailable { reason: "the bucket was closed again since" });
+                return Err(Error::Unavailable {
+                    reason: "the bucket was closed again in the meantime",
+                });
             }
             state.index.set_closed(incarnation, false);
             state.claims.remove(&incarnation);
@@ -245,7 +247,10 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
     pub(super) async fn install_map(self: &Rc<Self>, map: SetMap) -> Result<Reply> {
         let members = self.state.borrow().superblock.map.drives.len();
         if map.drives.len() != members {
-            return Err(Error::Limit { what: "drives of a set's map", limit: members as u64 });
+            return Err(Error::Limit {
+                what: "drive count of the erasure set map",
+                limit: members as u64,
+            });
         }
         let epoch = map.epoch;
         if epoch <= self.installed.borrow().epoch {

@@ -1,16 +1,16 @@
-//! Scrub: in the background every shard that stands here is read and compared with its checksums, so that
-//! what goes bad is found while the other drives can still replace it, whether or not anybody reads it. So are the
-//! pages of the index, at the end of each pass ([`super::pages`]).
+//! Scrub: verifies every shard on the drive in the background, so that corruption is found while
+//! the other drives can still heal it, even in data that is never read. Each pass ends by verifying
+//! the index pages ([`super::pages`]).
 //!
-//! It walks the payloads by id, a run at a time. Ids are random: the share of them that is behind it is the
-//! share of the work that is done. Where it is stands in the superblock, which goes out with every
-//! checkpoint; a drive that has no other reason for one writes one an hour. So a restart repeats an hour of
-//! a pass at most, and no clock is asked where to go on.
+//! The scrub walks payloads by id, one run at a time. Ids are random, so the position in the id
+//! space measures progress. Every checkpoint stores that position in the superblock, and an
+//! otherwise idle drive writes one per hour. A restart therefore repeats at most an hour of a pass,
+//! and resuming needs no clock.
 //!
-//! After each read comes a rest: so long that neither the bytes per second nor the length of a pass is
-//! undercut, and three times as long as the read took. A drive that is busy answers late, and so gets
-//! longer rests: others come first without anybody counting them. Resting is the caller's business, who
-//! holds no drive meanwhile.
+//! The scrub sleeps after each read: long enough to respect the byte rate and the pass duration,
+//! and at least three times as long as the read took. A busy drive responds slowly and gets longer
+//! pauses, which prioritises other I/O without counting it. The caller does the sleeping, and holds
+//! no drive meanwhile.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -52,7 +52,7 @@ pub struct Pace {
     pub pass: Duration,
 }
 
-/// What one step came to.
+/// The result of one scrub step.
 #[derive(Debug)]
 pub struct Scrubbed {
     /// How long to wait before the next step.
@@ -62,7 +62,7 @@ pub struct Scrubbed {
     pub is_end: bool,
 }
 
-/// A shard that is wrong or cannot be read.
+/// A corrupt or unreadable shard.
 #[derive(Debug)]
 pub struct Unsound {
     pub payload: PayloadId,
@@ -94,7 +94,8 @@ pub(super) struct Scrub {
     pub(super) set_aside: SetAside,
 }
 
-/// With when it began. When the next one does follows from the pace of the moment.
+/// The state of a scrub pass, with its start time. The current rate determines when the next
+/// starts.
 #[derive(Clone, Copy)]
 enum Pass {
     Due,
@@ -118,7 +119,7 @@ struct Run {
     is_last: bool,
 }
 
-/// What is being read; it stays where it is meanwhile.
+/// A scrub read in progress, with its location pinned.
 struct Look<R: Runtime, S: Storage> {
     next: Next,
     _pin: Option<Pin<R, S>>,

@@ -1,14 +1,15 @@
-//! Staging payload. A shard in runs is staged in three steps (open, write, seal). Until it is sealed
-//! nothing of it is durable, and only [`Staging`] knows of its extents; a restart forgets it.
-//! Sealing flushes what was written and then journals where it stands. A small shard rides in the
-//! journal.
+//! Stages payloads on a drive.
 //!
-//! A write into a segment runs to its end in a task of its own, whoever waits for it: the extent
-//! is not given up before. A run that is written can be read before the seal, so that its writer can rebuild the shard of
-//! another drive from it.
+//! A large shard takes three steps: open, write, and seal, which finalises it. Before the seal it
+//! is not durable and only [`Staging`] tracks its extents, so a restart discards it. The seal
+//! flushes the data and then journals its location. A small shard is stored inline in the journal.
 //!
-//! A shard that is opened again while it is staged begins anew: whoever staged it first has given this
-//! drive up, and what was still to come of it may be lost.
+//! A segment write runs to completion in its own task even if its caller is gone, and the extent is
+//! not freed earlier. A written run is readable before the seal, so the writer can use it to
+//! reconstruct another drive's shard.
+//!
+//! Opening a shard that is already being staged restarts it: the first writer has abandoned this
+//! drive, and its remaining writes may be lost.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -59,7 +60,7 @@ pub(super) struct Staging {
     over: Rc<Progress>,
 }
 
-/// What a seal finds.
+/// The state of a staged shard when it is to be finalised.
 enum BeforeSeal {
     /// Another seal came first, by this mutation.
     Sealed(u64),
@@ -230,9 +231,7 @@ impl<R: Runtime, S: Storage> Drive<R, S> {
             });
         }
         if !small_is_sound(payload, &shard) {
-            return Err(Error::Unavailable {
-                reason: "the shard did not arrive as it was written",
-            });
+            return Err(Error::Unavailable { reason: "the received shard failed its checksum" });
         }
         let number = self.journal.last() + 1;
         let mut mutation = Mutation::default();
@@ -273,7 +272,7 @@ impl Staging {
             return Err(Error::Limit { what: "blocks of the run", limit: blocks });
         }
         if self.sealing {
-            return Err(Error::Unavailable { reason: "the payload is being sealed" });
+            return Err(Error::Unavailable { reason: "the payload is being finalised" });
         }
         Ok(place_of_run(&self.extents, run, BlockCount(blocks)))
     }

@@ -1,15 +1,18 @@
 //! A drive whose storage is shorter than it was: a data file was truncated, or one is missing.
 //!
-//! The drive stays in use and loses only what stood behind the end:
+//! The drive stays in use and loses only the data beyond the new end:
 //!
-//! 1. When it opens, it records the first lost block in its superblock, and only then grows the storage back.
-//! 2. The segments of lost shards stay allocated, so nothing new is written in their place. The shards fail their checksums.
-//! 3. A background task verifies every shard from that block on, and hands the corrupt ones to healing. Nothing is freed
-//!    before a healed shard replaces it.
-//! 4. The first checkpoint after all of them are healed clears the record. Until then every start repeats step 3.
+//! 1. When it opens, it records the first lost block in its superblock, and only then grows the
+//!    storage back.
+//! 2. The segments of lost shards stay allocated, so nothing new is written in their place. The
+//!    shards fail their checksums.
+//! 3. A background task verifies every shard from that block on, and hands the corrupt ones to
+//!    healing. Nothing is freed before a healed shard replaces it.
+//! 4. The first checkpoint after all of them are healed clears the record. Until then every start
+//!    repeats step 3.
 //!
-//! Lost pages of the index are damage like any other. A storage that ends within the journal is not grown back: zeros
-//! would pass for the journal's end.
+//! Lost pages of the index are damage like any other. A storage that ends within the journal is not
+//! grown back: zeros would pass for the journal's end.
 
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};

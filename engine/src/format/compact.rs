@@ -1,4 +1,4 @@
-//! Numbers and bytes in as little room as they need, for what a drive has very many of: the rows of its index.
+//! Variable-length encodings of integers and byte strings, for index rows.
 
 use super::{Fields, MalformedEntry};
 use crate::units::BlockIndex;

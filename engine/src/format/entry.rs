@@ -1,4 +1,4 @@
-//! Entries: see [`super`].
+//! The encoding of journal entries; see [`super`].
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -35,7 +35,7 @@ impl Extent {
     }
 }
 
-/// Where a durable payload stands.
+/// Where a durable payload is stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Stored {
     /// In runs. Every extent but the last holds whole runs of the greatest length.
@@ -71,7 +71,7 @@ impl Stored {
     }
 }
 
-/// Who staged a payload, and when.
+/// The key, operation and drive start under which a payload was staged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Origin {
     pub key: Key,
@@ -80,7 +80,7 @@ pub struct Origin {
     pub life: u64,
 }
 
-/// One thing that a drive knows.
+/// One journal entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Entry {
     /// The process started for the `life`th time.
@@ -205,7 +205,7 @@ impl Entry {
         out[start..start + 4].copy_from_slice(&length.to_le_bytes());
     }
 
-    /// What stands behind the bytes of [`Entry::encode_into`].
+    /// What is stored behind the bytes of [`Entry::encode_into`].
     pub fn trailing(&self) -> Bytes {
         match self {
             Self::Small { bytes, .. } => bytes.clone(),
@@ -417,7 +417,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// The block in which byte `bytes` of the blocks from `start` on stands, and the place in it.
+/// The block in which byte `bytes` of the blocks from `start` on is stored, and the place in it.
 pub fn byte_position(start: BlockIndex, bytes: u64) -> (BlockIndex, u16) {
     let at = start.plus(BlockCount(bytes / BLOCK_BYTES as u64));
     (at, (bytes % BLOCK_BYTES as u64) as u16)

@@ -1,4 +1,4 @@
-//! Frames: see [`super`].
+//! The encoding of frames; see [`super`].
 
 use crate::buffer::Buffer;
 use crate::checksum::crc64;

@@ -1,5 +1,5 @@
-//! Whether all that follows from keys and payloads is as they say: by one look at every row of an index at rest.
-//! What should be and what is are compared as sums of hashes, so nothing has to be looked up.
+//! Checks the derived index data against the keys and payloads, in one pass over an idle index.
+//! Expected and actual rows are compared as sums of hashes, so no lookups are needed.
 
 use super::counts::Counts;
 use super::rows::{marks_of_key, payload_name, table_of};
@@ -60,17 +60,20 @@ impl Audit {
         *owed = owed.wrapping_sub(hash(0, subject));
     }
 
-    /// What is wrong, once all rows were seen. The index itself stands in `own`.
+    /// The inconsistency found, if any, after all rows were visited. `own` is the space of the
+    /// index itself.
     pub fn end(mut self, index: &Index, own: impl Iterator<Item = Extent>) -> Option<String> {
         if let Some(table) = Table::ALL.iter().find(|table| self.owed[**table as usize] != 0) {
-            return Some(format!("the table {table:?} is not as keys and payloads say"));
+            return Some(format!("index table {table:?} does not match the key and payload rows"));
         }
         if let Some(counted) = index.counts.differs_from(&self.counts) {
-            return Some(format!("the count of {counted:?} is not as keys and payloads say"));
+            return Some(format!(
+                "the count of {counted:?} does not match the key and payload rows"
+            ));
         }
         self.taken.extend(own.map(|extent| extent.span()));
         self.taken.sort_unstable();
         let overlap = self.taken.windows(2).find(|two| two[0].0 + two[0].1 > two[1].0);
-        overlap.map(|two| format!("two things stand at byte {}", two[1].0))
+        overlap.map(|two| format!("two allocations overlap at byte {}", two[1].0))
     }
 }

@@ -1,6 +1,6 @@
-//! How much there is: in all, in each bucket, in each segment; and which buckets are closed. All of it is in memory
-//! and changes with the keys and payloads themselves. A checkpoint writes what has changed as rows, and a drive that
-//! opens reads these and nothing else of its index.
+//! Index counters (overall, per bucket and per segment) and the set of closed buckets. They are
+//! held in memory and updated with the keys and payloads. A checkpoint writes changed counters as
+//! rows, and opening a drive loads those rows without scanning the rest of the index.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -109,7 +109,7 @@ impl Counts {
         Totals { keys, unsettled, held, stored_bytes }
     }
 
-    /// How much the buckets behind `after` have, of those that have something.
+    /// The usage of the non-empty buckets after `after`.
     pub fn usages_after(
         &self,
         after: Option<Incarnation>,
@@ -134,7 +134,7 @@ impl Counts {
         })
     }
 
-    /// Of each segment with payload: the byte of the drive behind which there is none in it, and how much there is.
+    /// For each segment with payload: the drive offset at which the payload ends, and its size.
     pub fn segments(&self) -> impl Iterator<Item = (u64, u64)> {
         let segments = self.numbers.range(Counted::Segment(0)..);
         segments.map(|(_, [live, end, ..])| (BlockCount(*end).bytes(), *live))
@@ -192,6 +192,6 @@ impl Counted {
             [3, name @ ..] => name.try_into().ok().map(u32::from_be_bytes).map(Self::Segment),
             _ => None,
         };
-        counted.ok_or(MalformedEntry("what is counted"))
+        counted.ok_or(MalformedEntry("counter kind"))
     }
 }

@@ -1,5 +1,6 @@
-//! What the journal says beyond the last checkpoint, worked out without reading a row of the index. A rebuild, or a
-//! read-only drive, lays it over the rows that it can read: a replay would need the rows that the entries replace.
+//! The journal's changes since the last checkpoint, computed without reading a row of the index. A
+//! rebuild, or a read-only drive, lays it over the rows that it can read: a replay would need the
+//! rows that the entries replace.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ pub struct Journaled {
 }
 
 impl Journaled {
-    /// `None` where an entry makes no sense. `index` supplies the veils.
+    /// `None` where an entry makes no sense. `index` supplies the drive keys.
     pub fn of(index: &Index, entries: Vec<Entry>) -> Option<Self> {
         let mut all = Self::default();
         for entry in entries {

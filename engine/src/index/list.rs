@@ -1,6 +1,6 @@
-//! One page of a listing. Each page looks at a bounded number of keys; a page that is full, or out
-//! of patience, says where the next one begins. Once a key was found that may be live, a common
-//! prefix is passed over with one seek. Keys that were deleted stand in another table.
+//! Builds one page of a listing. A page examines a bounded number of keys, and returns a
+//! continuation point when it is full or reaches that bound. After one possibly live key, the rest
+//! of a common prefix is skipped with one seek. Deleted keys are in a separate table.
 
 use std::hash::Hasher;
 
@@ -30,8 +30,7 @@ const HASHED_AT_ONCE: usize = 4096;
 /// Longest page, whatever was asked for.
 pub const PAGE_ENTRIES_MAX: u32 = 2_000;
 
-/// A page in the making. It is made in steps, between which others have their turn: so each key of it is as it
-/// was when it was looked at.
+/// Builds a listing page. It yields between steps, so each key reflects the moment it was visited.
 pub struct Walk<'a> {
     request: &'a ListRequest,
     limit: u32,

@@ -1,11 +1,11 @@
-//! The memory of an index: how it is divided, and how what a step needs gets there.
+//! The memory budget of the index, and the loading of the rows that a step needs.
 //!
-//! | what | of the limit |
+//! | use | share of the limit |
 //! |---|---|
-//! | what changed since a checkpoint, small payloads included | one begins at 1/4, writes wait at 5/8 |
-//! | keys and payloads that were asked for lately | 1/8, and hardly more of them than the drive has |
-//! | pieces in the making, pages that are lent | 1/8 |
-//! | pages | what the others leave |
+//! | changes since the last checkpoint, with small payloads | checkpoint at 1/4, writes wait at 5/8 |
+//! | recently used keys and payloads | 1/8, and hardly more entries than the drive has |
+//! | pieces being built, borrowed pages | 1/8 |
+//! | page cache | the remainder |
 
 use super::counts::Totals;
 use super::rows::{payload_name, payload_of};
@@ -36,7 +36,7 @@ const SHARED_BYTES: usize = 48;
 /// Things that are looked at in one go, whether they may be let go.
 const LOOKED_AT_ONCE: usize = 1024;
 
-/// What has to be at hand for a step.
+/// The rows that must be cached for a step.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Needs<'a> {
     /// With the payloads that their records name.
@@ -66,7 +66,8 @@ impl<'a> Needs<'a> {
 }
 
 impl Index {
-    /// Brings to hand what `needs` names, until somebody makes room. Says what is lacking for that.
+    /// Caches the rows in `needs` until the next eviction, or reports the page that must be read
+    /// first.
     pub fn recall(&mut self, needs: &Needs<'_>, lent: &Lent) -> Vec<Lack> {
         let (set, position, mut lacks) = (self.set, self.position, Vec::new());
         let named = |record: &Record| payloads_here(record, set, position);
@@ -84,7 +85,7 @@ impl Index {
         lacks
     }
 
-    /// As [`Self::recall`], where nothing has to be read for it. Says whether that is so.
+    /// As [`Self::recall`], where nothing has to be read for it. Returns whether that is so.
     pub fn recall_at_once(&mut self, needs: &Needs<'_>) -> bool {
         self.recall(needs, &Lent::default()).is_empty()
     }
@@ -142,7 +143,8 @@ impl Index {
         self.payloads.keep(&payload, entry, bytes);
     }
 
-    /// Lets go of what is beyond the limit. Only what is at hand knows its mutation: so that has to be `durable`.
+    /// Evicts entries beyond the limit. Only cached entries track their mutation, so it must be
+    /// `durable` before eviction.
     pub fn make_room(&mut self, durable: u64) {
         if self.is_within_limit {
             return;
@@ -197,12 +199,14 @@ impl Index {
         self.changed_bytes() > self.changed_bytes_due() / 2 * 5
     }
 
-    /// Of one go of a scan. Where there is hardly any memory, a few rows that are gone make a gap, and a leap.
+    /// Rows per scan batch. With very little memory, a few deleted rows are enough for a gap and a
+    /// skip.
     pub fn rows_at_once(&self) -> usize {
         (self.memory_limit / BLOCK_BYTES as u64).clamp(2, ROWS_AT_ONCE as u64) as usize
     }
 
-    /// A piece is made in memory. Where there is hardly any, a few keys make a tree with all that one can have.
+    /// The size limits of a piece, which is built in memory. With very little memory, a few keys
+    /// exercise every tree structure.
     pub fn shape(&self) -> Shape {
         let (limit, (least, most)) = (self.memory_limit, PIECE_BYTES);
         let bytes = (limit / 32).clamp(least.min(limit), most);

@@ -1,4 +1,5 @@
-//! Which payloads the records of a key name, and what becomes of those that a record leaves behind.
+//! Tracks the payloads that a key's records reference, and frees or orphans them when a record is
+//! dropped.
 
 use smallvec::SmallVec;
 
@@ -6,7 +7,7 @@ use crate::acceptor::KeyState;
 use crate::record::{Kind, PayloadForm, Record};
 use crate::units::{Key, Keyspace, OperationId, PayloadId, SetIndex, Slot};
 
-/// A record of a key as the names see it.
+/// The payload references of one record.
 pub(super) struct Named {
     pub(super) slot: Slot,
     pub(super) certified: bool,

@@ -1,5 +1,5 @@
-//! Hashes over ranges of keys: what a drive holds at rest, so short that the drives of a set can compare
-//! all of it again and again.
+//! Hashes of key ranges: summaries of a drive's settled keys, small enough for the drives of an
+//! erasure set to compare regularly.
 
 use std::cell::Cell;
 use std::hash::Hasher;
@@ -16,8 +16,8 @@ use crate::units::{Key, OperationId, Slot};
 /// Keys that one hash looks at for each that it may take in.
 const LOOKED_AT_FACTOR: usize = 4;
 
-/// The hash of the next keys that are settled, in the making. What is not settled is no difference yet: it is being
-/// worked on.
+/// Hashes the next range of settled keys. Unsettled keys are still being processed and do not count
+/// as differences.
 pub struct HashWalk {
     hash: SipHasher13,
     wait_for: Cell<u64>,

@@ -1,8 +1,8 @@
-//! What was asked for lately, decoded. The tree has all of it as well, so any of it may be let go at any time but
-//! between being recalled and being used.
+//! A cache of recently used rows in decoded form. The tree also holds every row, so an entry may be
+//! evicted at any time except between its load and its use.
 //!
-//! What a look-up costs is the memory that it touches. So things stand in the order in which they came, the table that
-//! finds them has nothing but their numbers, and a step, which asks for one thing again and again, seeks it once.
+//! The cost of a lookup is the memory it touches. Entries are therefore stored in insertion order,
+//! the hash table holds only their numbers, and repeated lookups of one entry search only once.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -25,7 +25,7 @@ pub(super) struct Recent<K, V> {
     bytes: u64,
 }
 
-/// With the hash, so that the table grows without a look at the things.
+/// An entry's number and hash, so that the table can grow without reading entries.
 struct Ticket {
     hash: u32,
     number: u32,
@@ -143,7 +143,7 @@ impl<K: Hash + Eq + Clone + Debug, V> Recent<K, V> {
     }
 }
 
-/// Things by numbers that go round. It grows and shrinks without moving any.
+/// Entries addressed by wrapping numbers. Resizing moves no entry.
 struct Queue<T> {
     chunks: VecDeque<Vec<Option<T>>>,
     /// The numbers of the oldest, and of the one to come.

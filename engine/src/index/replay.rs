@@ -1,7 +1,8 @@
-//! Entries that are read back when a drive opens.
+//! Applies replayed entries to the index when a drive opens.
 //!
-//! A checkpoint may be newer than the first entries of the journal that follow it, so what is known of a key goes back
-//! and forth until all is read, and all that follows from it goes along. The rules of [`Index::update`] hold from then on.
+//! A checkpoint may be newer than the first journal entries after it, so a key's state and its
+//! derived data may move backwards during replay. The rules of [`Index::update`] apply once replay
+//! is complete.
 
 use std::cell::Cell;
 
@@ -41,7 +42,7 @@ impl Index {
         state.records().flat_map(|record| payloads_here(record, self.set, self.position))
     }
 
-    /// Applies an entry that was read back from the drive. Says whether it made sense.
+    /// Applies an entry that was read back from the drive. Returns whether it made sense.
     pub fn apply(&mut self, entry: Entry) -> bool {
         match entry {
             Entry::KeySet { key, state } => {

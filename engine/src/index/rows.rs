@@ -1,5 +1,5 @@
-//! Keys and payloads as rows of the tree: the one row that holds each, and the rows without a value by which it is
-//! found among others.
+//! Encodes keys and payloads as tree rows: one primary row each, plus secondary index rows without
+//! a value.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -13,7 +13,7 @@ use crate::superblock::Regions;
 use crate::tree::{Row, Subject, Table};
 use crate::units::{BlockCount, KEY_PREFIX_BYTES, Key, OperationId, PayloadId};
 
-/// Where a payload stands.
+/// Where a payload is stored.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Place {
     /// In the journal, with a copy in memory until a checkpoint packs it.
@@ -36,7 +36,7 @@ impl Place {
     }
 }
 
-/// A payload that is here.
+/// A payload stored on this drive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Held {
     pub origin: Origin,
@@ -61,7 +61,7 @@ impl Held {
     }
 }
 
-/// A payload that is here, or that a record wants here, or both.
+/// A payload that is stored on this drive, referenced by a record, or both.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Payload {
     /// The keys whose records name it, one for each record.
@@ -71,7 +71,7 @@ pub struct Payload {
     pub is_relocated: bool,
 }
 
-/// The rows by which something is found.
+/// The secondary index rows of a key or payload.
 pub(super) type Marks = SmallVec<[Subject; 2]>;
 
 /// The table that holds such a state.
@@ -143,7 +143,7 @@ impl Payload {
         marks
     }
 
-    /// The bytes of one that stands in the journal are left to that.
+    /// The bytes of one that is stored in the journal are left to that.
     pub fn encode(&self, payload: PayloadId, out: &mut Vec<u8>) {
         let origin = self.held.as_ref().map(|held| &held.origin.key);
         let by_origin = origin.is_some() && self.names.first() == origin;

@@ -251,7 +251,7 @@ fn what_a_record_names_is_not_freed() {
 }
 
 #[test]
-#[should_panic(expected = "the head went back")]
+#[should_panic(expected = "the head moved to an earlier slot")]
 fn a_key_does_not_go_back() {
     let (mut index, key) = (index(), key("k"));
     learn(&mut index, &key, ONE, &record(Kind::Data, 1, &[], 0));
@@ -330,7 +330,7 @@ fn an_audit_finds_what_does_not_agree() {
         audit.end(&index, std::iter::empty()).unwrap_or_default()
     };
     assert_eq!(finding(|index| place(index, 8, 10)), "");
-    assert!(finding(|index| place(index, 8, 9)).contains("two things stand"));
+    assert!(finding(|index| place(index, 8, 9)).contains("two allocations overlap"));
     assert!(finding(|index| index.counts = Counts::default()).contains("count of All"));
     assert!(
         finding(|index| drop(index.unname(PayloadId(7), &key("k"), false))).contains("Payloads")

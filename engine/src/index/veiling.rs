@@ -1,5 +1,5 @@
-//! The state of a key on its way to a row or an entry, and back: under the drive's [`crate::veil`], where it is one of
-//! those keys.
+//! Converts a key's state to and from rows and journal entries, encrypting it with the drive key if
+//! the key requires that.
 
 use bytes::BytesMut;
 
@@ -27,7 +27,7 @@ impl Veiling {
         self.is_worn
     }
 
-    /// Whether an exchange has to begin, or to end.
+    /// Whether a drive key rotation needs to start or finish.
     pub fn wants_checkpoint(&self) -> bool {
         self.is_worn || self.veils.former.is_some()
     }
@@ -88,7 +88,7 @@ impl Index {
         Entry::KeyVeiled { key: key.clone(), covered: covered.into() }
     }
 
-    /// Sets the rows of all veiled keys, which are at hand, under the present veil.
+    /// Rewrites all encrypted keys, which must be cached, under the current drive key.
     pub fn veil_anew(&mut self) {
         for key in veiled_keys() {
             let state = &self.keys.recalled(&key).state;

@@ -1,9 +1,9 @@
-//! Reading the journal back when a drive opens.
+//! Replays the journal when a drive opens.
 //!
-//! Replay takes batches in order of their numbers and ends where the next one is not valid. That
-//! is a torn write, which nobody was told of, unless a later batch exists: a batch is only ever
-//! written when the one before it is durable. In that case, and where the place of the next batch
-//! cannot be read at all, something that was durable is lost and the drive is damaged.
+//! Replay reads batches in sequence and stops at the first invalid one. That batch is an
+//! unacknowledged torn write unless a later batch exists, because a batch is written only after its
+//! predecessor is durable. If a later batch exists, or the next batch's location is unreadable,
+//! durable data has been lost and the drive is damaged.
 
 use crate::buffer::Buffer;
 use crate::error::{Class, Error};

@@ -1,10 +1,11 @@
 //! MD5 of one or two streams in ordinary registers.
 //!
-//! A step needs the word that the last one made, so time is the number of operations that wait for it: five
-//! in the first and the last round, four in the others, 288 cycles for a block. All else is done before. That
-//! leaves half of the processor idle, for a second stream, and all of its vector units, for SHA-256.
+//! A step needs the word that the last one made, so time is the number of operations that wait for
+//! it: five in the first and the last round, four in the others, 288 cycles for a block. All else
+//! is done before. That leaves half of the processor idle, for a second stream, and all of its
+//! vector units, for SHA-256.
 //!
-//! `unsafe` stands here for an empty piece of assembly only.
+//! `unsafe` is used for an empty piece of assembly only.
 
 use super::steps::{BLOCK, Block, State, steps};
 

@@ -1,9 +1,10 @@
-//! The compression function of MD5 on several states side by side: sixteen lanes with AVX-512, eight
-//! with AVX2, two [`chains`] at a time without. Which one is used is found out once, when a [`Kernel`] is
-//! made. Up to eight lanes AVX-512 uses half of its registers' width, since turning the words of eight blocks
-//! around costs less than those of sixteen: full registers reach a fifth less with eight lanes filled.
+//! The compression function of MD5 on several states side by side: sixteen lanes with AVX-512,
+//! eight with AVX2, two [`chains`] at a time without. The variant is selected once, when a
+//! [`Kernel`] is made. Up to eight lanes AVX-512 uses half of its registers' width, since
+//! transposing the words of eight blocks costs less than those of sixteen: full registers are a
+//! fifth slower with eight lanes filled.
 //!
-//! `unsafe` stands here for vector instructions that were found to be there, an empty piece of assembly, and
+//! `unsafe` is used for vector instructions detected at run time, an empty piece of assembly, and
 //! loads of whole blocks from slices whose length was checked.
 
 #![allow(clippy::wildcard_imports, reason = "every instruction used would be a name to import")]

@@ -1,10 +1,11 @@
-//! SHA-256 (FIPS 180-4) of the blocks that MD5 is at. With the SHA instructions of x86 its rounds stand between
-//! the steps of one or two MD5 chains, or between those of another stream; elsewhere the crate sha2 does them.
+//! SHA-256 (FIPS 180-4) computed in the same pass as MD5. With the x86 SHA instructions, its rounds
+//! are interleaved with one or two MD5 chains or with another stream. Other CPUs use the sha2
+//! crate.
 //!
-//! Those instructions never stand between wide vector instructions, which Intel's processors punish.
+//! SHA instructions are never mixed with wide vector instructions, which is slow on Intel CPUs.
 //!
-//! `unsafe` stands here for two reasons only: instructions that were found to be there, and arrays taken as
-//! vectors of the same size.
+//! `unsafe` is used only for instructions detected at run time, and to cast arrays to vectors of
+//! the same size.
 
 use super::{chains, steps};
 

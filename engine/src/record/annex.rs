@@ -1,9 +1,9 @@
-//! What version 2 of a record says beyond version 1: how its payloads were transformed, an id that its version
-//! was given elsewhere, what protects it from removal, and what is still to be done about it. Three bytes of the
-//! header say what there is; what needs more room stands behind the metadata.
+//! The record extension that version 2 adds: payload transform, externally assigned version id,
+//! retention and legal hold, and pending work. Three header bytes flag the fields present, and
+//! longer fields follow the metadata.
 //!
-//! Invariants: an annex has one encoding, and that of the empty one is zeros in the header and nothing behind.
-//! Whatever is not known is refused, never passed over.
+//! Invariants: an extension has exactly one encoding. The empty one is zeros in the header and no
+//! trailing bytes. Unknown fields are rejected, never ignored.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -19,7 +19,7 @@ const HELD: u8 = 4;
 const GIVEN_ID: u8 = 8;
 const WRAPPED_KEY: u8 = 16;
 
-/// What a record of version 1 cannot say.
+/// The record extension: fields that version 1 cannot represent.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Annex {
     pub transform: Transform,
@@ -62,7 +62,7 @@ impl std::fmt::Display for Transform {
     }
 }
 
-/// The id that a version has where it comes from, as clients write it.
+/// A version id assigned by the source store, in the form clients use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct GivenId {
     length: u8,
@@ -89,7 +89,7 @@ impl std::fmt::Debug for GivenId {
     }
 }
 
-/// What keeps a version from being removed.
+/// A version's retention and legal hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Protection {
     pub retention: Option<Retention>,
@@ -113,7 +113,7 @@ pub enum RetentionMode {
     Compliance,
 }
 
-/// What is still to be done about a version. The bits are stored.
+/// Flags for a version's pending work. The bits are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Pending(u8);
 

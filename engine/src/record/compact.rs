@@ -1,5 +1,6 @@
-//! A record as the index keeps it: the same, to the byte, in half the room. Nothing stands twice, and what
-//! neighbouring keys have in common comes first, where a page leaves it out ([`crate::tree::leaf`]).
+//! The lossless index encoding of a record, at about half the size. No field is stored twice, and
+//! fields that neighbouring keys share come first, where prefix compression removes them
+//! ([`crate::tree::leaf`]).
 
 use super::{HEADER_BYTES, Kind, PAYLOAD_BYTES, Record, payloads_start};
 use super::{read_u16, read_u32, read_u64, read_u128};

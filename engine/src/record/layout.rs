@@ -1,6 +1,6 @@
-//! Where the shards of one payload are, as records and manifests say it.
+//! The shard layout of one payload, as stored in records and manifests.
 //!
-//! Invariant: a decoded [`Layout`] names each drive once, and none of its reserved bytes says anything.
+//! Invariant: a decoded [`Layout`] lists each drive once, and its reserved bytes are unused.
 
 use bytes::{BufMut, BytesMut};
 
@@ -11,8 +11,8 @@ use super::{
 use crate::subset::{DriveSet, ShardSet};
 use crate::units::{BlockCount, DriveIndex, PayloadId, SET_DRIVES_MAX};
 
-/// How one payload is spread over the drives of its set. Everything that is needed to read it
-/// stands here; nothing is derived from configuration.
+/// How one payload is spread over the drives of its set. Everything that is needed to read it is
+/// stored here; nothing is derived from configuration.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 pub struct Layout {
     pub payload: PayloadId,
@@ -72,7 +72,7 @@ impl Layout {
     pub fn shard_blocks(&self) -> BlockCount {
         BlockCount::covering(self.shard_bytes())
     }
-    /// Whether the shards ride in journals instead of extents.
+    /// Whether the shards are stored in journals instead of extents.
     pub fn is_small(&self) -> bool {
         self.shard_bytes() <= SMALL_SHARD_BYTES_MAX
     }

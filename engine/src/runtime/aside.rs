@@ -1,5 +1,5 @@
-//! Calls that may block, on threads of their own: whatever a core has to ask a file system outside of
-//! a drive's ring. A file system that hangs keeps the thread that asked it, and no core.
+//! Runs blocking calls on separate threads, such as file system calls outside a drive's ring. A
+//! hung file system then blocks that thread and not a core.
 
 use std::future::poll_fn;
 use std::io;
@@ -41,7 +41,7 @@ impl Aside for GlommioRuntime {
     }
 }
 
-/// The way back from a thread to the core that waits for its one answer.
+/// The channel that returns a thread's result to the waiting core.
 pub(super) struct Report<T> {
     /// `None` once it was used.
     sender: Option<SyncSender<T>>,

@@ -1,11 +1,11 @@
-//! Starts one executor per core and ends them.
+//! Starts and stops one executor per core.
 //!
 //! Each core is a thread pinned to one processor of the set that this process was given. All of
-//! them make their rings, doorbells and arenas first; only when every one succeeded do they run,
-//! so a start either succeeds as a whole or leaves nothing behind.
+//! them make their rings, doorbells and arenas first; only when every one succeeded do they run, so
+//! a start either succeeds as a whole or leaves nothing behind.
 //!
-//! glommio's preempt timer stays at its default and no task queue has a latency goal: both make
-//! its lost wake-up (see [`super::watchdog`]) more likely.
+//! glommio's preempt timer stays at its default and no task queue has a latency goal: both make its
+//! lost wake-up (see [`super::watchdog`]) more likely.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -102,14 +102,15 @@ where
     assert!(options.cores > 0, "a process has at least one core");
     limits::prepare(options.cores)?;
     let processors = allowed_processors()
-        .map_err(|error| start_error(CoreId(0), "the processors of this process", error))?;
+        .map_err(|error| start_error(CoreId(0), "reading the CPU affinity", error))?;
     let (report_end, ended) = mpsc::channel();
     let mut starting = Vec::new();
     let mut signals = Vec::new();
     for index in 0..options.cores {
         let core = CoreId(index);
         let cpu = processors[usize::from(index) % processors.len()];
-        let signal = Signal::new().map_err(|error| start_error(core, "its doorbell", error))?;
+        let signal =
+            Signal::new().map_err(|error| start_error(core, "creating its eventfd", error))?;
         let signal = Arc::new(signal);
         signals.push((core, Arc::clone(&signal)));
         let place = Place { core, cpu, signal, report_end: report_end.clone() };
@@ -121,7 +122,7 @@ where
     }
     if options.watchdog {
         let started = watchdog::watch(signals);
-        started.map_err(|error| start_error(CoreId(0), "the watchdog", error))?;
+        started.map_err(|error| start_error(CoreId(0), "starting the watchdog", error))?;
     }
     for core in starting {
         core.go.send(()).expect("a ready core waits");
@@ -165,12 +166,13 @@ impl Starting {
         thread::Builder::new()
             .name(format!("core-{}", core.0))
             .spawn(body)
-            .map_err(|error| start_error(core, "its thread", error))?;
+            .map_err(|error| start_error(core, "starting its thread", error))?;
         Ok(Self { core, ready, go })
     }
 
     fn wait_ready(&self) -> Result<(), StartError> {
-        let lost = || start_error(self.core, "its thread", io::Error::other("it panicked"));
+        let lost =
+            || start_error(self.core, "starting its thread", io::Error::other("it panicked"));
         self.ready.recv().unwrap_or_else(|_| Err(lost()))
     }
 }
@@ -190,7 +192,7 @@ impl Place {
         drop(executor); // Its rings are given back before anybody hears of the end.
         let ended = ended.unwrap_or_else(|panic| Err(panic_text(&*panic).to_owned()));
         if let Err(reason) = &ended {
-            tracing::error!(core = self.core.0, reason, "a core ended");
+            tracing::error!(core = self.core.0, reason, "a worker thread failed");
         }
         let _ = self.report_end.send((self.core, ended));
     }
@@ -205,8 +207,10 @@ fn make(place: &Place, options: &Options) -> Result<(LocalExecutor, Core), Start
     if let Some(timer) = options.preempt_timer {
         builder = builder.preempt_timer(timer);
     }
-    let executor = builder.make().map_err(io::Error::from).map_err(failed("its executor"))?;
-    let own = Core::new(core, cpu, signal, options.arena_bytes).map_err(failed("its memory"))?;
+    let executor =
+        builder.make().map_err(io::Error::from).map_err(failed("creating its executor"))?;
+    let own = Core::new(core, cpu, signal, options.arena_bytes)
+        .map_err(failed("allocating its memory"))?;
     Ok((executor, own))
 }
 
@@ -221,8 +225,7 @@ where
     Fut: Future<Output = ()>,
 {
     let core = Rc::new(own);
-    let door =
-        Door::open(&core).map_err(|error| format!("its doorbell cannot be read: {error}"))?;
+    let door = Door::open(&core).map_err(|error| format!("its eventfd cannot be read: {error}"))?;
     let runtime = GlommioRuntime::new(Rc::clone(&core));
     tasks::spawn(&core, shrinking::shrink(core.arena.clone()));
     let main = beating(&core, AssertUnwindSafe(async { main(runtime).await }).catch_unwind());

@@ -1,12 +1,12 @@
-//! How anything outside wakes a core, and what the core does then.
+//! Wakes a core from other threads and dispatches its pending events.
 //!
-//! Each core has an eventfd, its bell, on which the executor always keeps one read pending. It is
-//! written by other threads that left something for the core (the answers of a drive, a post, a
-//! returned buffer, a signal), and by the watchdog. The task that reads it calls [`Core::answer`],
-//! which looks at everything that may have rung.
+//! Each core has an eventfd, its doorbell, on which the executor keeps one read pending. The
+//! watchdog writes to it, as does any thread that queues work for the core: a drive completion, a
+//! message, a returned buffer or a signal. The reading task calls [`Core::answer`], which polls
+//! every source.
 //!
-//! A thread that rings sets `rung` first and writes only if it was not set, so a burst costs one
-//! write. The core clears `rung` *before* it looks, so what is left after the look rings again.
+//! A thread sets `rung` first and writes only if it was clear, so a burst costs one write. The core
+//! clears `rung` *before* polling, so work queued after the poll wakes it again.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -139,7 +139,7 @@ pub(super) fn add_to_eventfd(fd: &OwnedFd, count: u64) {
     }
 }
 
-/// Something that may have been left for the core when the bell rings.
+/// A source of work that the core drains when its doorbell rings.
 pub(super) trait Inbox {
     /// Takes what is there, up to a bound; true if there may be more.
     fn drain(&self) -> bool;
@@ -225,7 +225,11 @@ impl Core {
         let drained = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| inbox.drain()));
         drained.unwrap_or_else(|panic| {
             let reason = panic_text(&*panic);
-            tracing::error!(core = self.id.0, reason, "a message made its consumer panic");
+            tracing::error!(
+                core = self.id.0,
+                reason,
+                "the handler of a cross-core message panicked"
+            );
             true
         })
     }
@@ -252,7 +256,7 @@ impl Door {
             )
             .await;
             if let Err(error) = file.close().await {
-                tracing::warn!(%error, "the descriptor of a doorbell was not closed");
+                tracing::warn!(%error, "closing a worker thread's eventfd failed");
             }
         });
         Ok(Self { core: Rc::clone(core), bell: bell.detach() })

@@ -178,7 +178,7 @@ impl DriveStorage {
             if self.file_at(start).0.end() > start {
                 return Err(Error::Refused {
                     path,
-                    reason: "it begins within the data file before it".to_owned(),
+                    reason: "it overlaps the previous data file".to_owned(),
                     remedy: "Restore all data files of the drive from the same backup".to_owned(),
                 });
             }

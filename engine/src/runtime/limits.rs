@@ -1,13 +1,13 @@
-//! What the operating system must grant before the cores start: io_uring itself, locked memory,
-//! open files. A refusal names the remedy, because the bare error ("Cannot allocate memory") sends
-//! people looking in the wrong place.
+//! Checks the required operating system resources before the cores start: io_uring itself, locked
+//! memory, open files. A refusal names the remedy, because the bare error ("Cannot allocate
+//! memory") sends people looking in the wrong place.
 //!
 //! - **io_uring** may be forbidden by the kernel's setting `kernel.io_uring_disabled` or by a
 //!   container's system call filter.
-//! - **Locked memory**: no minimum is checked (`engine/rlimit` turns glommio's check off), because only
-//!   the kernel knows whether it counts rings against the limit. One that does counts them for all
-//!   processes of the user together, unless the process has CAP_IPC_LOCK, and answers ENOMEM. Drive
-//!   I/O registers no buffers, and glommio continues without its own.
+//! - **Locked memory**: no minimum is checked (`engine/rlimit` turns glommio's check off), because
+//!   only the kernel knows whether it counts rings against the limit. One that does counts them for
+//!   all processes of the user together, unless the process has CAP_IPC_LOCK, and answers ENOMEM.
+//!   Drive I/O registers no buffers, and glommio continues without its own.
 //! - **Open files**: the soft limit is raised to the hard one, since every connection is a file.
 
 use std::io;
@@ -52,7 +52,10 @@ pub(super) fn prepare(cores: u16) -> Result<(), Refusal> {
     let files = raise(libc::RLIMIT_NOFILE).map_err(|error| unknown("open files", &error))?;
     check_open_files(files, cores)?;
     if files < OPEN_FILES_WANTED {
-        tracing::warn!(files, "few open files are allowed: connections beyond them wait");
+        tracing::warn!(
+            files,
+            "the open file limit is low, and connections beyond it will wait. Raise it with `ulimit -n` or LimitNOFILE"
+        );
     }
     match IoUring::new(2) {
         Ok(_) => Ok(()),
@@ -66,7 +69,7 @@ pub(super) fn explain(error: &io::Error) -> Option<Refusal> {
         libc::EPERM | libc::EACCES => ("io_uring is forbidden", DISABLED_REMEDY),
         libc::ENOSYS => ("io_uring is not available", ABSENT_REMEDY),
         libc::ENOMEM => ("the kernel refuses the memory for an io_uring ring", MEMLOCK_REMEDY),
-        libc::EMFILE => ("no more files may be open", OPEN_FILES_REMEDY),
+        libc::EMFILE => ("the open file limit is reached", OPEN_FILES_REMEDY),
         _ => return None,
     };
     Some(Refusal { reason: format!("{reason} ({error})"), remedy })

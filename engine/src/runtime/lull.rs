@@ -1,8 +1,8 @@
-//! Waiting until a core has nothing else to do.
+//! Lets tasks wait for a core's next idle point, to batch drive writes.
 //!
-//! A write to a drive costs about the same whatever it holds, most of it in waking the drive's thread twice. While the
-//! core has requests in hand that will add to it, beginning one early gains nothing. All that wait go on together, so
-//! the drives of a set write the same requests at the same time.
+//! A drive write has a nearly fixed cost, mostly two wake-ups of the drive's thread. Starting it
+//! early gains nothing while the core has requests that will join it. All waiters resume together,
+//! so the drives of an erasure set write the same requests at the same time.
 
 use std::cell::Cell;
 use std::future::poll_fn;

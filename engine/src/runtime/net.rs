@@ -1,9 +1,8 @@
 //! TCP: a listening socket per core and streams that stay on their core.
 //!
 //! Every core listens on the same address (SO_REUSEPORT) and asks for the connections whose packets
-//! its processor handles (SO_INCOMING_CPU); [`super::spread`] sees to it that none gets too many. One
-//! accept task per listener runs for ever: an `accept` of glommio that is dropped loses a
-//! connection.
+//! its processor handles (SO_INCOMING_CPU); the connection balancer evens out the load. One accept
+//! task per listener runs for ever: an `accept` of glommio that is dropped loses a connection.
 //!
 //! glommio is used to wait for readiness. Writing is `sendmsg` on the descriptor itself, because
 //! glommio's stream cannot write several slices at once.
@@ -117,9 +116,9 @@ pub struct Listening {
 }
 
 impl Listening {
-    /// Takes no more connections: the kernel refuses those that wait and all that come. Whoever ends a
-    /// core that listened on an address which goes on being used has to wait for this: a connection
-    /// that is accepted while its core ends belongs to nobody, and its client would wait for ever.
+    /// Stops accepting: the kernel refuses queued and new connections. Await this before stopping a
+    /// core whose address stays in use, or a connection accepted during shutdown is never served
+    /// and its client hangs.
     pub async fn end(self) -> io::Result<()> {
         self.told_to_end.set(true);
         self.same_socket.shutdown(Shutdown::Both)?;
@@ -144,7 +143,7 @@ fn prefer_processor(socket: &Socket, cpu: usize) {
     };
     if code != 0 {
         let error = io::Error::last_os_error();
-        tracing::debug!(%error, "connections are not kept on the processor of their interrupts");
+        tracing::debug!(%error, "setting SO_INCOMING_CPU failed; connections are not steered to the CPU that receives their packets");
     }
 }
 
@@ -165,7 +164,9 @@ pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let look_up = move || (host.as_str(), port).to_socket_addrs().map(Iterator::collect);
     let found: Vec<SocketAddr> = glommio::executor().spawn_blocking(look_up).await?;
     match found.is_empty() {
-        true => Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")),
+        true => {
+            Err(io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address"))
+        }
         false => Ok(found),
     }
 }

@@ -1,9 +1,8 @@
-//! Messages between cores, without locks: one bounded queue for each receiving core, and its bell.
+//! Lock-free messaging between cores: one bounded queue per receiving core, plus its doorbell.
 //!
-//! [`outbox`] makes the sending end and one [`Inlet`] per core; each core attaches its inlet and
-//! names the function that consumes what arrives. What is posted before that waits in the queue. A
-//! full queue gives the message back; nothing is dropped silently. Messages of one sender to one
-//! core are consumed in the order they were posted.
+//! [`outbox`] creates the sender and one [`Inlet`] per core. Each core attaches a handler to its
+//! receiver, and earlier messages wait in the queue. A full queue returns the message to the
+//! sender; none is dropped silently. Messages from one sender to one core are handled in order.
 
 use std::cell::RefCell;
 use std::future::poll_fn;

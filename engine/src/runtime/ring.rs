@@ -1,18 +1,18 @@
-//! One drive's operations as its core sees them: what is in flight, what waits in line, and the memory
-//! that the kernel uses. A thread of the drive's own hands them over ([`submitter`]); the core makes no
-//! system call on a drive's file system, so none can hold it up.
+//! The core's table of one drive's queued and in-flight operations, and of the memory that the
+//! kernel uses for them. A dedicated thread submits them ([`submitter`]); the core makes no system
+//! call on a drive's file system, so none can block it.
 //!
 //! Invariants
-//! - Memory that the kernel may touch (a buffer, a path, a place for an answer) belongs to the
+//! - Memory that the kernel may touch (a buffer, a path, a result structure) belongs to the
 //!   operation's slot in the table from the submission to the completion. Dropping the future only
 //!   marks the slot as abandoned; the operation runs to its end and the slot is freed then.
 //! - A slot has at most one submission in flight, so its number names it without a generation.
-//! - A short transfer is continued here and not by the caller, so that it happens also when nobody
-//!   waits any more. It continues at the last whole block.
-//! - At most [`TRANSFERS_MAX`] transfers are in flight, so that a flush finds room; the others wait in
-//!   line. Those are bounded by memory: each owns a buffer.
-//! - A ring with operations in flight keeps itself, and with it the file open and locked. So nobody
-//!   opens a drive anew, here or in another process, while an old write may still land.
+//! - A short transfer is continued here and not by the caller, so that it happens even if the
+//!   future was dropped. It continues at the last whole block.
+//! - At most [`TRANSFERS_MAX`] transfers are in flight, so that a flush finds room; the others are
+//!   queued. Those are bounded by memory: each owns a buffer.
+//! - A ring with operations in flight stays alive and keeps the file open and locked. The drive
+//!   therefore cannot be reopened, here or in another process, while an old write may still land.
 
 mod operation;
 mod submitter;
@@ -236,7 +236,10 @@ impl Rings {
             silent = if left == before { silent + CLOSE_LOOK } else { Duration::ZERO };
         }
         if left > 0 {
-            tracing::error!(left, "drive operations did not end; their memory is given up");
+            tracing::error!(
+                left,
+                "drive operations did not complete at shutdown; their buffers are leaked"
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Giving the kernel the memory that a core no longer needs: of its arena, and of the allocator. mimalloc does that by
-//! itself only in the course of allocating, so a node that falls idle would keep what it freed last.
+//! Returns a core's unused arena and allocator memory to the kernel. mimalloc does that by itself
+//! only in the course of allocating, so a node that falls idle would keep what it freed last.
 
 use std::time::Duration;
 

@@ -1,14 +1,13 @@
-//! Spreads connections over the cores.
+//! Balances connections across cores.
 //!
-//! The kernel gives a new connection to one of the cores that listen: to the one whose processor
-//! handles its packets, or to any by hash. It does not know who has how many. So a core keeps what it
-//! accepts while it has no more than its share, which spares the packets a way between processors, and
-//! hands it to the core with the fewest otherwise. (A network card with one queue would keep one core
-//! busy and all others idle.)
+//! The kernel assigns a new connection to the core whose CPU handles its packets, or by hash,
+//! regardless of load. With a single-queue network card, one core would get them all. A core
+//! therefore keeps an accepted connection only while it has no more than its share, which avoids
+//! moving packets between CPUs. Otherwise it passes the connection to the core with the fewest.
 //!
-//! A core that is *spared* hands on all that it accepts, as long as any other serves.
+//! A *spared* core passes on every connection while any other core is serving.
 //!
-//! A connection counts for its core until its stream is dropped. It never moves again.
+//! A connection counts towards its core until its stream is dropped, and never moves again.
 
 use std::io;
 use std::net::SocketAddr;
@@ -63,7 +62,7 @@ impl Drop for Place {
 }
 
 impl Spread {
-    /// Also what each core receives by.
+    /// Creates the balancer and each core's receiver.
     pub fn new(cores: u16, spared: &[CoreId]) -> (Self, Vec<Inlet<Guest>>) {
         let (ways, inlets) = outbox(cores, QUEUE);
         let open = (0..cores).map(|_| AtomicU32::new(ABSENT)).collect();
@@ -93,7 +92,9 @@ impl Spread {
         inlet.attach(runtime, move |guest: Guest| {
             match TcpStream::arrive(guest.socket, guest.place) {
                 Ok(stream) => serve_guest(stream),
-                Err(error) => tracing::debug!(%error, "a connection ended on its way to its core"),
+                Err(error) => {
+                    tracing::debug!(%error, "a connection closed during hand-off to another core")
+                }
             }
         });
         let own = usize::from(runtime.core().0);

@@ -1,12 +1,13 @@
-//! One data file or block device of a drive ([`super::files`]) behind the storage seam: opened with O_DIRECT, all I/O on a ring of its own,
-//! which a thread of its own feeds. No call on the file system is made on the core.
+//! One data file or block device of a drive ([`super::files`]) as a [`Storage`]: opened with
+//! O_DIRECT, all I/O on a ring of its own, which a thread of its own feeds. No call on the file
+//! system is made on the core.
 //!
 //! The file is held with an exclusive lock for as long as it is open, so two processes never write
 //! one drive. [`Storage::probe`] compares what the path leads to now with the file that is open: a
 //! drive whose directory was renamed, deleted or replaced is no longer there.
 //!
-//! A device has all of its length from the start, and is opened exclusively in place of the lock: nobody mounts it or
-//! makes a file system on it meanwhile. A discard under way keeps it so, like a write.
+//! A device has all of its length from the start, and is opened exclusively in place of the lock:
+//! it cannot be mounted or formatted meanwhile. A discard in flight keeps it open, like a write.
 
 mod device;
 
@@ -45,7 +46,7 @@ struct Inner {
     discards: Cell<bool>,
 }
 
-/// What is found out when it is opened.
+/// File properties determined at open.
 struct Facts {
     place: Place,
     length: BlockCount,
@@ -91,7 +92,7 @@ impl DirectStorage {
         let (ring, facts) = opened.map_err(|error| {
             let known = super::limits::explain(&error);
             let remedy = known.map_or("Check the limits of this process", |known| known.remedy);
-            refused(path, format!("its ring cannot be made: {error}"), remedy)
+            refused(path, format!("its io_uring ring cannot be created: {error}"), remedy)
         })??;
         let Facts { place, length, file_max, is_device, discards } = facts;
         Ok(Self {
@@ -144,7 +145,7 @@ impl DirectStorage {
                 let (free_bytes, capacity_bytes) = self.space().await.unwrap_or((0, 0));
                 Error::Full { free_bytes, capacity_bytes }
             }
-            libc::ESHUTDOWN => Error::Unavailable { reason: "it is not used any more" },
+            libc::ESHUTDOWN => Error::Unavailable { reason: "its I/O has been shut down" },
             _ => Error::Io { operation, at, errno },
         }
     }
@@ -269,11 +270,11 @@ impl Storage for DirectStorage {
         let finished = self.run(Operation::Stat { path, answer }).await;
         let Operation::Stat { answer, .. } = finished.operation else { unreachable!() };
         if finished.result.is_err() {
-            return Err(Error::Unavailable { reason: "nothing can be reached at its path" });
+            return Err(Error::Unavailable { reason: "its path is not accessible" });
         }
         let device = libc::makedev(answer.stx_dev_major, answer.stx_dev_minor);
         if (Place { device, inode: answer.stx_ino }) != self.inner.place {
-            return Err(Error::Unavailable { reason: "another file is at its path" });
+            return Err(Error::Unavailable { reason: "its path now refers to a different file" });
         }
         let is_file = u32::from(answer.stx_mode) & libc::S_IFMT == libc::S_IFREG;
         if is_file && answer.stx_size < length.bytes() {
@@ -335,7 +336,11 @@ fn open_file(path: &Path, options: &mut OpenOptions) -> Result<(File, Facts)> {
         metadata.len()
     } else {
         let reason = "is not a regular file, nor a block device".to_owned();
-        return Err(refused(path, reason, "Name a directory on a file system, or a block device"));
+        return Err(refused(
+            path,
+            reason,
+            "Specify a directory on a file system, or a block device",
+        ));
     };
     check_direct_io(&file, path, length_bytes)?;
     let facts = Facts {
@@ -374,8 +379,8 @@ fn refused_open(path: &Path, error: &io::Error) -> Error {
     let remedy = match error.raw_os_error() {
         Some(libc::EBUSY) => return Error::InUse { path: path.to_path_buf() },
         Some(libc::EINVAL) => {
-            "Its file system does not do direct I/O: use a directory on xfs or ext4, not on tmpfs \
-             or an overlay"
+            "Its file system does not support direct I/O: use a directory on xfs or ext4, not on \
+             tmpfs or an overlay"
         }
         Some(libc::EACCES | libc::EPERM) => "Give the user of this process read and write access",
         Some(libc::EROFS) => "Mount the file system for writing",

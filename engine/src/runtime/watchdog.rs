@@ -1,27 +1,25 @@
-//! Wakes a core that sleeps although it has work: the cure for a defect of glommio 0.9.0.
+//! The watchdog that wakes a core parked with runnable tasks, which works around a defect in
+//! glommio 0.9.0.
 //!
-//! The defect: between arming its preempt timer and looking for runnable tasks, the executor may
-//! find that the timer has fired already. It then runs nothing, takes that for "nothing to run",
-//! and parks. With the default timer of 100 ms this needs a pause of 100 ms between two
-//! instructions (a throttled control group, a paused machine): rare, but the core would sleep until
-//! something happens in its rings. A waker does not help (the task counts as scheduled already),
-//! nor does a timer task (it is stranded too). Any completion in the executor's ring does.
+//! The defect: the preempt timer may fire between being armed and the check for runnable tasks. The
+//! executor then runs nothing, concludes that it is idle, and parks. With the default timer this
+//! needs a 100 ms pause between two instructions (a throttled cgroup, a paused machine). That is
+//! rare, but the core then sleeps until its next ring event. A waker does not help, because the
+//! task is already scheduled, and a timer task is stranded too. Any completion in the executor's
+//! ring does help.
 //!
-//! The cure: one thread for all cores looks every [`TICK`] whether a task was polled (a *beat*) on
-//! each core since the last look. A core that fell silent is asked by its bell, which ends the
-//! sleep. If tasks were runnable, they run now, and before the task that answers, because tasks
-//! run in the order they became runnable; so an answer proves that nothing was stranded, and the
-//! core is left alone. (An answer is no beat.) No answer by the next look means that the very turn
-//! which the bell caused was hit by the defect too, that the executor was hit before it first
-//! waited for its bell, or that a task computes for long. The bell cannot help in the first two
-//! cases: no read is pending on it. Therefore the thread also gets a signal from now on, at every
-//! look until it answers. It interrupts the wait of the executor (io_uring_enter is never
-//! restarted), whatever is pending; a thread that computes does not notice.
+//! The workaround: every [`TICK`], one thread checks that each core has polled a task (a *beat*)
+//! since the last check, and rings the doorbell of any core that has not. Tasks run in the order
+//! they became runnable, so a response proves that none is stranded, and the core is left alone. A
+//! response does not count as a beat. No response by the next check means that the defect hit the
+//! wake-up too, that it hit before the executor first read its doorbell, or that a task is
+//! computing for a long time. In the first two cases no read is pending on the doorbell, so the
+//! watchdog also signals the thread at every check until it responds. The signal interrupts the
+//! executor's wait (io_uring_enter is never restarted) and does not disturb a computing thread.
 //!
-//! Cost: a process without work is looked at every [`IDLE_TICK`], and each of its cores asked. That
-//! is needed: an event may end the sleep of an idle core and the defect strand the task it woke
-//! before any beat. So stranded work waits 40 ms at most if the core was in use and 200 ms if it
-//! was not, and 20 ms more each time the defect strikes again.
+//! Cost: in an idle process, every core is woken once per [`IDLE_TICK`]. This is needed because the
+//! defect can strand a task on a previously idle core before any beat. Stranded work waits at most
+//! 40 ms on an active core and 200 ms on an idle one, plus 20 ms for each recurrence.
 
 use std::io;
 use std::sync::Arc;
@@ -104,7 +102,7 @@ impl Watched {
         self.looks_unanswered = self.looks_unanswered.saturating_add(1);
         if self.looks_unanswered == STUCK_AFTER_LOOKS {
             let core = self.core.0;
-            tracing::warn!(core, "a core has not looked at its tasks for a second");
+            tracing::warn!(core, "a worker thread has not polled its tasks for one second");
         }
     }
 }

@@ -1,14 +1,14 @@
 //! A simulated disk: the device, which the test holds and whose contents outlive crashes. Its
-//! openings are in `storage`, its bytes in `medium`; here is what goes wrong with it.
+//! openings are in `storage`, its bytes in `medium`; this module injects its faults.
 //!
-//! **Ends.** After a *power cut* ([`SimDisk::power_cut`]) the operations of the opening never
+//! **Crashes.** After a *power cut* ([`SimDisk::power_cut`]) the operations of the opening never
 //! complete; stop the tasks of the node too. When only the *process* dies (its group is stopped),
-//! the device goes on; what is still in flight when the disk is opened again lands in part.
-//! After *pulling* ([`SimDisk::blank`], [`SimDisk::swap`]) operations fail as unavailable.
+//! the device goes on; what is still in flight when the disk is opened again lands in part. After
+//! *pulling* ([`SimDisk::blank`], [`SimDisk::swap`]) operations fail as unavailable.
 //!
-//! **Faults.** By chance ([`Faults`]): unreadable blocks, failed and partial writes, failed
-//! flushes that forget the cache, lost and misdirected writes, bit rot, stalls. At a wanted place:
-//! the methods of [`SimDisk`], which has in addition full, read-only and vanished disks.
+//! **Faults.** Random ([`Faults`]): unreadable blocks, failed and partial writes, failed flushes
+//! that forget the cache, lost and misdirected writes, bit rot, stalls. Targeted: the methods of
+//! [`SimDisk`], which has in addition full, read-only and vanished disks.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -61,7 +61,7 @@ pub(super) struct State {
     reads: u64,
 }
 
-/// What is wrong with the device until it is put right.
+/// The faults that persist until a test clears them.
 #[derive(Default)]
 struct Condition {
     has_vanished: bool,

@@ -3,11 +3,11 @@
 //! One step either polls one task, drawn at random from all that can run, or, when none can, moves
 //! time on to the next event. A poll takes some hundred virtual nanoseconds, so that a task that
 //! never waits still lets time pass. Every poll and event is mixed into a hash: two runs of one
-//! seed have the same hash, or something outside the seed decided.
+//! seed have the same hash, or the run is not deterministic.
 //!
 //! Tasks belong to groups (a core; a node with its cores below it). Stopping a group drops its
-//! tasks where they stand, as a crash does; pausing it lets them wait, whatever wakes them, as
-//! SIGSTOP does. Events belong to the world: they are devices and wires, and go on.
+//! tasks immediately, as a crash does; pausing it lets them wait, whatever wakes them, as SIGSTOP
+//! does. Events belong to the world: they are devices and wires, and go on.
 //!
 //! A panic in a task is a failed test: it unwinds through the run, it is not caught as in
 //! production.

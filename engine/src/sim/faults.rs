@@ -1,4 +1,4 @@
-//! How often a simulated disk goes wrong by itself, and how long it takes.
+//! The random fault rates and latencies of a simulated disk.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,15 +1,15 @@
-//! What a simulated device holds: durable blocks, completed writes in a volatile cache, and writes
-//! in flight. Plain and deterministic: [`Medium::apply`] is the only way to change it, so that a
-//! recorded sequence of [`Step`]s replays to the same bytes.
+//! The contents of a simulated device: durable blocks, completed writes in a volatile cache, and
+//! writes in flight. Plain and deterministic: [`Medium::apply`] is the only way to change it, so
+//! that a recorded sequence of [`Step`]s replays to the same bytes.
 //!
 //! **Rules.** A write reaches the cache when it completes; a durable write reaches the durable
 //! blocks at that moment. A flush makes durable what had completed when it was called. A read sees
 //! the cache over the durable blocks; where a write is in flight it sees, sector by sector, either.
 //!
-//! **Power cut.** Of every block that has writes which are not durable, each on its own, any of
-//! its contents since it was last durable is left: the newest, an older one, or a torn mixture in
-//! which each sector of 512 bytes comes from any of them. A write in flight counts like one in the
-//! cache, a durable one too, and the blocks of one write share no fate.
+//! **Power cut.** Of every block that has writes which are not durable, each on its own, any of its
+//! contents since it was last durable is left: the newest, an older one, or a torn mixture in which
+//! each sector of 512 bytes comes from any of them. A write in flight counts like one in the cache,
+//! a durable one too, and the blocks of one write survive independently.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

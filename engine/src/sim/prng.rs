@@ -1,6 +1,6 @@
-//! The one source of chance in a simulation: xoshiro256**, its state filled by splitmix64. Seeds
-//! of failing runs are kept for years, so neither the sequence nor the way numbers are drawn from
-//! it ever changes.
+//! The only source of randomness in a simulation: xoshiro256**, its state filled by splitmix64.
+//! Seeds of failing runs are kept for years, so neither the sequence nor the way numbers are drawn
+//! from it ever changes.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,11 +1,12 @@
-//! A power cut at every point of a run. While a disk records, each submission and each end of a
-//! write, each flush and each growth is a step; a *point* is the moment after a number of steps.
-//! A test notes the point ([`super::SimDisk::recorded`]) at which it was told that something is
-//! durable; at that point and all later ones it must be found, whatever else the cut took.
+//! Records disk operations so that a test can cut the power at every point of a run. While a disk
+//! records, each submission and each end of a write, each flush and each growth is a step; a
+//! *point* is the moment after a number of steps. A test notes the point
+//! ([`super::SimDisk::recorded`]) at which a write was acknowledged as durable; at that point and
+//! all later ones it must be found, whatever else the cut took.
 //!
 //! Walking a recording applies each step once; forking the disk at a point costs as much as there
-//! are blocks whose content is open at that moment (provided that earlier forks are dropped), so
-//! that a run of thousands of steps gives hundreds of thousands of distinct disks.
+//! are blocks whose content is undetermined at that moment (provided that earlier forks are
+//! dropped), so that a run of thousands of steps gives hundreds of thousands of distinct disks.
 
 use super::disk::SimDisk;
 use super::medium::{Medium, Step, Subset};

@@ -1,8 +1,8 @@
-//! One opening of a simulated disk: the seam's [`Storage`].
+//! An open handle on a simulated disk, implementing [`Storage`].
 //!
-//! An operation is submitted when it is called (unless the group of tasks is stopped) and takes effect when it completes, after a drawn
-//! delay, so that completions change order. Dropping its future changes nothing. What reads and
-//! writes that touch the same block at once see and leave, says `medium`.
+//! An operation is submitted when called, unless its task group is stopped, and takes effect after
+//! a random delay, so completions are reordered. Dropping its future has no effect. `medium`
+//! defines the result of concurrent reads and writes of a block.
 
 use std::future::{Future, pending};
 use std::ops::Range;

@@ -1,7 +1,8 @@
-//! Some dozen neighbouring rows of a memtable in one allocation: to set a row allocates nothing as a rule, and to
-//! search or go through them touches little memory.
+//! A few dozen adjacent memtable rows in one allocation. Setting a row rarely allocates, and
+//! searches and scans touch little memory.
 //!
-//! Invariant: all subjects begin with the first `shared` of the bytes, and their initials are what follows.
+//! Invariant: all subjects start with the first `shared` bytes, and `initials` holds the bytes
+//! after that prefix.
 
 use std::cmp::Ordering;
 
@@ -25,7 +26,7 @@ pub(super) struct Bundle {
     shared: usize,
 }
 
-/// Where a row stands.
+/// Where a row is stored.
 #[derive(Clone, Copy)]
 struct Spot {
     /// They decide most comparisons.

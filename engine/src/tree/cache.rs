@@ -1,7 +1,8 @@
-//! The pages that are in memory. Each hangs at its piece; the cache goes round them, and lets go of those that nobody
-//! asked for since it came by last. Leaves go first: a guide or a filter saves more reads in the same room.
+//! The index page cache, with CLOCK eviction. Each page is attached to its piece. Leaves are
+//! evicted first, because index blocks and filters save more reads per byte.
 //!
-//! Whoever has read a page keeps it until it has its answer ([`Lent`]): so it gets on however small the cache is.
+//! A lookup holds the pages it has read until it completes ([`Lent`]), so it makes progress at any
+//! cache size.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -81,14 +82,14 @@ impl Cache {
         self.bytes() < self.limit - self.limit / FOR_LEAVES
     }
 
-    /// Takes in pages that somebody wanted.
+    /// Caches pages that were requested.
     pub fn keep(&mut self, piece: &Rc<Piece>, pages: &Pages) {
         pages.iter().for_each(|(block, page)| self.add(piece, *block, page));
         piece.cached.borrow_mut().note_balances(pages);
         self.shrink_to(self.limit, 4 * pages.len());
     }
 
-    /// Takes in pages that happen to be at hand; leaves only where there is room.
+    /// Caches pages opportunistically. Leaves are added only if there is free space.
     pub fn offer(&mut self, piece: &Rc<Piece>, pages: &Pages) {
         for (block, page) in pages {
             if !goes_first(piece, *block) || self.has_room() {
@@ -179,7 +180,7 @@ impl Round {
     }
 }
 
-/// Pages that were read for one question.
+/// Pages held for the duration of one lookup.
 #[derive(Default)]
 pub struct Lent(BTreeMap<(u64, u32), Rc<Page>>);
 

@@ -1,5 +1,5 @@
-//! Bloom filters, which say of almost every subject that a piece does not have that it does not. The eight bits of a
-//! subject stand within 64 bytes: one page of a filter is enough to ask it, however long it is.
+//! Blocked Bloom filters over the subjects of a piece. A subject's eight bits lie within 64 bytes,
+//! so a probe reads one page at any filter size.
 
 use super::page::{BODY_BYTES, Page};
 
@@ -33,7 +33,7 @@ pub fn open_page() -> Page {
     Page::of(&[u8::MAX; LINES * LINE_BYTES])
 }
 
-/// Where the bits of a subject stand.
+/// Where the bits of a subject are stored.
 pub struct Probe {
     pub page: u32,
     line: usize,

@@ -1,5 +1,5 @@
-//! Ranges of names in which scans have met nothing but rows that are gone. Such rows stay until their runs are merged,
-//! and may be millions: they are passed or leapt over once, and left out by one seek from then on.
+//! A cache of name ranges in which scans found only deleted rows. Millions of such rows may remain
+//! until their runs are merged. A scan crosses them once, and later scans skip them with one seek.
 //!
 //! Invariant: no name within a gap has a value in any of its tables.
 

@@ -1,5 +1,6 @@
-//! Rows in a page, in order. Of its subject and of its value each row leaves out what the one before begins with, too.
-//! Every sixteenth leaves out nothing, and the end of the page says where these stand: a search halves them.
+//! Leaf pages: sorted rows whose subjects and values are prefix-compressed against the previous
+//! row. Every sixteenth row is a restart point stored in full. The page ends with their offsets,
+//! for binary search.
 
 use std::rc::Rc;
 
@@ -17,7 +18,7 @@ const GONE: usize = 2;
 const FLAG_BITS: u32 = 2;
 const WRONG: MalformedEntry = MalformedEntry("row");
 
-/// A page of rows in the making.
+/// A page of rows under construction.
 #[derive(Default)]
 pub struct Writer {
     body: Vec<u8>,
@@ -30,7 +31,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Adds a row, unless the page would get longer than `bytes_max` by that. Says whether it did.
+    /// Adds a row, unless the page would get longer than `bytes_max` by that. Returns whether it
+    /// did.
     pub fn push(&mut self, row: Row<'_>, bytes_max: usize) -> bool {
         let value = row.value.unwrap_or_default();
         let of_subject = shared(&self.subject, row.subject);

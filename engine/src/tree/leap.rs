@@ -1,9 +1,10 @@
-//! Leaping over rows that are gone, without reading them.
+//! Skips ranges of deleted rows without reading them.
 //!
-//! The *balance* of a row is 1 if it has a value, less 1 if it shadows one. So those of a subject add up to 1 over all
-//! layers if it is there, and to 0 if not; and a range is empty exactly if its balances add up to 0. The cache keeps that
-//! of each leaf which was written or read, as the leaf of a key is before it is deleted. To try a leap therefore takes
-//! one seek in each run, however far it goes. Where a balance is not known, there is no leap.
+//! A row's *balance* is 1 if it has a value, minus 1 if it shadows one. Over all layers, a
+//! subject's balances sum to 1 if it exists and to 0 otherwise, so a range is empty if and only if
+//! its balances sum to 0. The cache keeps the balance of every leaf that was written or read, and a
+//! key's leaf is read before the key is deleted. A skip of any length therefore costs one seek per
+//! run. A range with an unknown balance is not skipped.
 
 use std::ops::Range;
 
@@ -20,7 +21,7 @@ const LEAVES_MAX: usize = 1 << 16;
 const LOOSE_ROWS_MAX: usize = 1 << 14;
 const ROWS_OF_LEAF: usize = 128;
 
-/// How a scan stands with its leaps. None of it has to be true of the tree any more when it goes on.
+/// A scan's skip heuristics. They may be stale when the scan resumes.
 #[derive(Default)]
 pub(super) struct Leaps {
     /// Rows that it has passed since the last with a value, or since its last leap.

@@ -11,7 +11,8 @@ use super::piece::{Missing, Piece};
 use super::{Subject, Table, Tree};
 use crate::error::Error;
 
-/// A leaf that cannot be read, or a guide that can neither be read nor derived from its leaves.
+/// A leaf that cannot be read, or an index block that can neither be read nor derived from its
+/// leaves.
 #[derive(Clone, Debug)]
 pub struct Lost {
     pub page: Missing,
@@ -94,7 +95,7 @@ impl Losses {
 }
 
 impl Tree {
-    /// Records that `page` cannot be read. `lent` may have the guide that points to it.
+    /// Records that `page` cannot be read. `lent` may have the index block that points to it.
     pub fn note_lost(&mut self, page: &Missing, error: Error, lent: &Lent) {
         if page.piece.is_retired() || self.losses.has(page) {
             return;

@@ -1,7 +1,7 @@
-//! The rows that changed since a checkpoint, in memory.
+//! The memtable: the rows changed since the last checkpoint.
 //!
-//! Invariant: a row stands in the first bundle of its table whose bound is not before its subject. The bound of the last
-//! one is behind all subjects of the table, and only that one may be empty.
+//! Invariant: a row is in the first bundle of its table whose bound is not less than its subject.
+//! The last bundle's bound exceeds all subjects of the table, and only that bundle may be empty.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, btree_map};
@@ -143,7 +143,7 @@ impl Memtable {
         self.shadowing
     }
 
-    /// Forgets some `count` rows. Says whether there may be more.
+    /// Forgets some `count` rows. Returns whether there may be more.
     pub fn forget(&mut self, mut count: usize) -> bool {
         let tables = self.tables.iter_mut();
         tables.flat_map(|bundles| std::iter::from_fn(|| bundles.pop_first())).any(|(_, bundle)| {

@@ -17,7 +17,7 @@ impl Merging {
         Self { builder, rows: 0 }
     }
 
-    /// Takes what counts of a subject.
+    /// Adds the newest row of a subject to the merge.
     pub fn visit(&mut self, row: Row<'_>) -> Step {
         self.rows += 1;
         let says_nothing = row.value.is_none() && !row.shadows;

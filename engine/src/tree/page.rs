@@ -1,7 +1,9 @@
-//! A page: what is read at once. A checksum (8), the length of the body (4), the body, zeros up to whole blocks.
+//! An index page, the unit of reading: checksum (8 bytes), body length (4), body, and zero padding
+//! to whole blocks.
 //!
-//! The checksum is bound to the drive, the piece and the place in that, and not to a place on the drive: a piece is
-//! moved as it is, and what stood in its place before is not taken for it.
+//! The checksum is bound to the drive, the piece and the offset within the piece, but not to the
+//! disk location. A piece can therefore be moved unchanged, and stale data at its location is
+//! rejected.
 
 use std::cell::Cell;
 

@@ -1,5 +1,6 @@
-//! A piece of a run: some MiB of rows in one extent. First its leaves; then the guide, which has the last subject of
-//! each leaf and where that stands; then the filter. A piece of one leaf has nothing else.
+//! A piece of a run, comparable to an SSTable: a few MiB of rows in one extent. It holds the
+//! leaves, an index block with each leaf's last subject and offset, and a filter, in that order. A
+//! single-leaf piece has only the leaf.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -13,7 +14,7 @@ use crate::buffer::Buffer;
 use crate::format::{Extent, Fields, MalformedEntry, put_counted, put_number};
 use crate::units::{BLOCK_BYTES, BlockCount, BlockIndex};
 
-/// Blocks that are read at once by whoever goes through rows, and written at once.
+/// Blocks per sequential read or write.
 pub const BLOCKS_AT_ONCE: u32 = 32;
 /// A leaf takes another block rather than leave more than this part of itself empty.
 const WASTE: usize = 8;
@@ -253,13 +254,13 @@ impl Piece {
         Ok(Some(leaf::Cursor::seek(page, subject)?))
     }
 
-    /// All leaves at once, if it is the guide that is `lost`.
+    /// The read of all leaves, if the `lost` page is the index block.
     pub fn leaves_for(&self, lost: &Missing) -> Option<Missing> {
         let is_guide = lost.blocks.start == self.leaves_end;
         is_guide.then(|| Missing { blocks: 0..self.leaves_end, ..lost.clone() })
     }
 
-    /// The guide as it follows from `leaves`, if these are all.
+    /// Derives the index block from `leaves`, if they are complete.
     pub fn guide_to(&self, leaves: &Pages) -> Option<Pages> {
         let (mut guide, mut last) = (leaf::Writer::default(), Subject::new());
         for (block, page) in leaves {
@@ -362,7 +363,7 @@ pub struct Shape {
     pub piece_blocks: u32,
 }
 
-/// A piece in the making.
+/// A piece under construction.
 pub struct Builder {
     piece: Piece,
     pages: Pages,
@@ -373,7 +374,7 @@ pub struct Builder {
     hashes: Vec<u64>,
 }
 
-/// A piece that stands nowhere yet.
+/// A finished piece that has no location yet.
 pub struct Built {
     pub piece: Piece,
     pub pages: Pages,
@@ -393,7 +394,7 @@ impl Builder {
         Self { piece, pages, salt, shape, leaf, guide, hashes }
     }
 
-    /// Adds the next row, unless the piece is full. Says whether it did.
+    /// Adds the next row, unless the piece is full. Returns whether it did.
     pub fn push(&mut self, row: Row<'_>) -> bool {
         if !self.leaf.push(row, self.leaf_bytes_max()) {
             self.end_leaf();

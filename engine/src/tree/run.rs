@@ -1,8 +1,9 @@
-//! The runs of a tree, and which of them are merged.
+//! The runs of a tree and the merge policy.
 //!
-//! A merge is a run that grows, and that stands before those that it is made of: these count only from where it ends.
-//! So the tree is whole after each step, a manifest may be written between any two, a restart goes on from there, and
-//! a merge of any size needs no more room than a few pieces. Runs that come later are merged in between, and first.
+//! A merge's output is a growing run placed before its source runs, which apply only beyond the
+//! output's current end. The tree is therefore consistent after each step: a manifest may be
+//! written between any two steps, a restart resumes from there, and a merge of any size needs only
+//! a few pieces of extra space. Newer runs are merged in between, with priority.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

@@ -1,5 +1,5 @@
-//! Going through the rows of all layers as one, in order, some at a time. Between two goes a scan keeps nothing but
-//! its place and the pages that were read for it: the tree may change in any way meanwhile.
+//! Merged, ordered iteration over all layers of the tree, in batches. Between batches a scan keeps
+//! only its position and the pages read for it, so the tree may change freely.
 
 use smallvec::SmallVec;
 
@@ -12,14 +12,14 @@ use super::run::Run;
 use super::{Lack, Row, Subject, Table, Tree};
 use crate::format::MalformedEntry;
 
-/// Rows of one go: some hundred microseconds.
+/// Rows per batch, which take a few hundred microseconds.
 pub const ROWS_AT_ONCE: usize = 512;
 /// Rows that could be passed in the time of a seek.
 const ROWS_OF_SEEK: usize = 8;
 /// Rows that a name takes which is gone, at most as a rule. A go that has met nothing else has found a gap.
 const LAYERS_OF_GONE: usize = 4;
 
-/// What whoever is shown a row wants next.
+/// The visitor's instruction to the scan.
 pub enum Step {
     Next,
     /// The first row that is not before this name.
@@ -53,7 +53,7 @@ pub struct Scan {
     pub lent: Lent,
 }
 
-/// The least of all names behind `name`.
+/// The smallest name greater than `name`.
 pub fn behind(name: &[u8]) -> Subject {
     name.iter().copied().chain([0]).collect()
 }
@@ -92,7 +92,7 @@ impl Scan {
         Self { within: prefix.into(), ..self }
     }
 
-    /// It leaps over what is gone, and may lack pages for that which are far ahead.
+    /// Enables skipping of deleted rows, which may need pages far ahead.
     #[must_use]
     pub fn leaping(self) -> Self {
         Self { leaps: Some(Leaps::default()), ..self }
@@ -103,7 +103,7 @@ impl Scan {
         matches!(self.over, Over::Tables(_))
     }
 
-    /// Where it would go on.
+    /// The position at which the scan resumes.
     pub fn rest(&self) -> Option<Subject> {
         self.from.as_deref().map(Subject::from)
     }
@@ -215,7 +215,7 @@ fn enter(
     piece.map(|piece| piece.seek(subject, lent).map(Box::new)).transpose()
 }
 
-/// Sources side by side.
+/// The merge state of a scan's sources.
 struct Front<'a> {
     /// Table by table, the newest layer first.
     sources: Vec<Source<'a>>,
@@ -252,7 +252,8 @@ impl Front<'_> {
 }
 
 impl Tree {
-    /// Shows `visit` some rows more, and may show those that are gone. Says whether it has stopped, or seen all.
+    /// Passes the next batch of rows to `visit`, possibly including deleted ones. Returns whether
+    /// the scan has stopped or finished.
     pub fn go_on(&self, scan: &mut Scan, visit: &mut Visit<'_>) -> Result<bool, Lack> {
         // A range in which rows were missed must not be noted as a gap.
         let (Over::Tables(tables), Some(from), None) =

@@ -1,5 +1,6 @@
-//! The tree against a plain ordered map. Operations lean towards edges: few names that begin alike, values that are
-//! empty or longer than a page, leaves of a row or two, no cache. A story that fails is shrunk before it is told.
+//! The tree against a plain ordered map. Operations lean towards edges: few names that begin alike,
+//! values that are empty or longer than a page, leaves of a row or two, no cache. A failing
+//! sequence is shrunk before it is reported.
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;

@@ -1,5 +1,5 @@
-//! Every call on the storage fails, one after the other: once, a few times, or from then on. The drive answers every
-//! request nevertheless, says nothing wrong, and has afterwards all that it acknowledged.
+//! Fails each storage call in turn: once, several times or permanently. The drive must answer every
+//! request, return no wrong data and keep every acknowledged write.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! A client that asks random things about keys of its own, one after the other, and keeps what the
-//! drive should know after each.
+//! A test client that sends sequential random requests for its own keys and records the expected
+//! drive state after each.
 
 use std::rc::Rc;
 

@@ -1,7 +1,6 @@
-//! A power cut at any point of a run, with any part of what was not durable kept, lost or torn.
-//! Afterwards the drive opens, is sound, and knows what it had acknowledged: for each client there
-//! is one moment, between the last change acknowledged as durable and the last one asked for, of
-//! which the drive knows everything and nothing more.
+//! Cuts the power at every point of a run, with non-durable writes kept, lost or torn. The drive
+//! must then open undamaged. For each client it must hold exactly the state of one moment between
+//! the last durable acknowledgement and the last request.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

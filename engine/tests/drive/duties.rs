@@ -1,4 +1,4 @@
-//! What a drive owes its callers, one thing after the other.
+//! Tests each guarantee that a drive gives its callers.
 
 use std::rc::Rc;
 use std::time::Duration;

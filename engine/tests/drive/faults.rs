@@ -1,4 +1,4 @@
-//! What a drive does when its device goes wrong.
+//! Tests a drive under device faults.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a drive owes to whoever purges its set.
+//! Tests a drive's guarantees to the purge.
 
 use std::rc::Rc;
 

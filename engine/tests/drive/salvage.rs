@@ -1,4 +1,4 @@
-//! A damaged drive is made into a new one, which has what could be read and claims nothing else.
+//! Tests that salvage keeps all readable data of a damaged drive and claims no other.
 
 use basalt_engine::drive::{Drive, Salvaged};
 use basalt_engine::request::Request;

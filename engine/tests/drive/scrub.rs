@@ -1,4 +1,4 @@
-//! What the scrub of a drive finds, how much it reads, and where it goes on.
+//! Tests the scrub's findings, read volume and resumption.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Room: when there is none, when it comes back, and that none is lost.
+//! Tests space exhaustion and reclamation, and that no space leaks.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What a veiled key has held, and holds no more, cannot be read from the bytes of the drive: also not after a power cut
-//! at any point, or after checkpoints that failed.
+//! Tests that old values encrypted with the drive key cannot be recovered from the raw drive, even
+//! after a power cut at any point or failed checkpoints.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,5 +1,4 @@
-//! What follows from the answers that a proposal has: whether it goes on, waits, takes over what may have been chosen,
-//! or ends.
+//! Evaluates a proposal's replies: it continues, waits, adopts a possibly chosen record, or ends.
 
 use basalt_engine::record::Layout;
 use basalt_engine::request::SmallShard;

@@ -1,4 +1,4 @@
-//! What docs/internals/wire.md shows is what is sent.
+//! Checks the examples in docs/internals/wire.md against the bytes sent.
 
 use std::fmt::Debug;
 

@@ -88,10 +88,10 @@ impl Header {
         let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four"));
         let u64_at = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight"));
         if crc64(&bytes[..HEADER_CRC_AT]) != u64_at(HEADER_CRC_AT) {
-            return Err(Malformed("the checksum of a frame's header"));
+            return Err(Malformed("frame header checksum mismatch"));
         }
         let header = Self {
-            kind: Kind::of(bytes[8]).ok_or(Malformed("the kind of a frame"))?,
+            kind: Kind::of(bytes[8]).ok_or(Malformed("unknown frame kind"))?,
             version: bytes[9],
             body_bytes: u32_at(0),
             payload_bytes: u32_at(4),
@@ -99,14 +99,14 @@ impl Header {
             payload_crc: u64_at(24),
         };
         if header.version != version {
-            return Err(Malformed("a frame of another version"));
+            return Err(Malformed("frame version mismatch"));
         }
         if header.body_bytes as usize > BODY_BYTES_MAX {
             return Err(Malformed("a frame's body is too long"));
         }
         let payload_bytes = header.payload_bytes as usize;
         if payload_bytes > PAYLOAD_BYTES_MAX || !payload_bytes.is_multiple_of(BLOCK_BYTES) {
-            return Err(Malformed("the length of a frame's payload"));
+            return Err(Malformed("invalid frame payload length"));
         }
         Ok(header)
     }

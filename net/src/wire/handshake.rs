@@ -1,12 +1,14 @@
-//! How two nodes come to trust a connection, as plain functions over bytes. docs/internals/wire.md has the tables.
+//! Mutual authentication of two nodes, as pure functions over bytes. docs/internals/wire.md has the
+//! layouts.
 //!
-//! The connecting node says hello, the accepting one answers with a challenge or a refusal, the
-//! connecting one proves that it knows the secret, and then the accepting one does. The secret is never
-//! sent: a proof is an HMAC over everything that was said, so it holds for this connection, these nodes,
-//! this deployment and these arguments only. Who accepts proves last: it tells nothing that depends on
-//! the secret to somebody who has not shown that he knows it.
+//! The client sends a hello, and the server replies with a challenge or a refusal. The client
+//! proves that it knows the secret, and then the server does. The secret is never sent. A proof is
+//! an HMAC over the transcript, so it is valid only for this connection, these nodes, this
+//! deployment and these arguments. The server proves last, so it reveals nothing derived from the
+//! secret to an unauthenticated client.
 //!
-//! What a refusal says before trust is only what an operator needs to find the mistake.
+//! A refusal before authentication discloses only what an operator needs to find the
+//! misconfiguration.
 
 use std::fmt;
 
@@ -32,7 +34,7 @@ const CRC_AT: usize = HELLO_BYTES - 8;
 /// What a welcome says before its proof, which covers it.
 const WELCOME_SAID_BYTES: usize = WELCOME_BYTES - PROOF_BYTES;
 
-/// What all nodes of a deployment know, and nobody else.
+/// The shared secret of a deployment's nodes.
 #[derive(Clone, Copy)]
 pub struct Secret([u8; 32]);
 
@@ -101,7 +103,7 @@ impl fmt::Display for Versions {
     }
 }
 
-/// Who speaks, and what it is sure of.
+/// The identity and configuration that a node presents in the handshake.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub this: NodeIndex,
@@ -117,8 +119,8 @@ pub struct Identity {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(
-        "it speaks versions {their_oldest} to {theirs} of the peer protocol, this node {ours}: bring all \
-         nodes to releases that have one in common"
+        "the peer supports versions {their_oldest} to {theirs} of the peer protocol, this \
+         node {ours}: upgrade the nodes to releases with a common version"
     )]
     Version { theirs: u16, their_oldest: u16, ours: Versions },
     #[error(
@@ -127,8 +129,8 @@ pub enum Refusal {
     )]
     Topology { theirs: String, ours: String },
     #[error(
-        "it belongs to deployment {theirs}, this node to {ours}: its drives or its address are another \
-         cluster's"
+        "the peer belongs to deployment {theirs}, this node to {ours}: check whether its \
+         drives or its address belong to another cluster"
     )]
     Deployment { theirs: DeploymentId, ours: DeploymentId },
     #[error(
@@ -136,16 +138,16 @@ pub enum Refusal {
     )]
     Clock { seconds: u64, ahead: bool },
     #[error(
-        "its root user or password is another one: start every node with the same MINIO_ROOT_USER and \
-         MINIO_ROOT_PASSWORD"
+        "its root user or password differs: start every node with the same MINIO_ROOT_USER \
+         and MINIO_ROOT_PASSWORD"
     )]
     Credentials,
     #[error(
-        "it takes itself for node {theirs}, and should be node {expected}: its address in the arguments \
-         leads elsewhere"
+        "the peer identifies as node {theirs}, expected node {expected}: check that its \
+         address in the arguments points to the right server"
     )]
     OtherNode { theirs: u16, expected: u16 },
-    #[error("it is not a node of a cluster, or of an unknown kind: {0}")]
+    #[error("the peer is not a compatible cluster node: {0}")]
     Malformed(#[from] Malformed),
 }
 
@@ -206,10 +208,10 @@ impl Hello {
         let u16_at = |at: usize| u16::from_le_bytes([bytes[at], bytes[at + 1]]);
         let u64_at = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight"));
         if bytes[..8] != MAGIC {
-            return Err(Malformed("the first bytes are not a peer's"));
+            return Err(Malformed("the connection does not start with the peer protocol's magic"));
         }
         if crc64(&bytes[..CRC_AT]) != u64_at(CRC_AT) {
-            return Err(Malformed("the checksum of a hello"));
+            return Err(Malformed("handshake checksum mismatch"));
         }
         Ok(Self {
             version_oldest: u16_at(8),
@@ -290,7 +292,7 @@ pub struct Proving {
     version: u8,
 }
 
-/// What both sides know when they trust each other.
+/// The parameters negotiated by a successful handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Agreed {
     /// The other node.
@@ -334,7 +336,7 @@ impl Connecting {
         said.differs(&self.identity, wall_ms)?;
         if said.refusal != 0 {
             // It sees something that this side does not: all that this side can see fits.
-            return Err(Malformed("it refuses this node for a reason unknown here").into());
+            return Err(Malformed("the peer rejected this node with an unknown reason code").into());
         }
         let mac = self.identity.secret.proof(CONNECTING, &self.hello, challenge);
         let proving =
@@ -422,7 +424,7 @@ fn lane_of(number: u8) -> Result<Lane, Malformed> {
     [Lane::Steps, Lane::Payload]
         .into_iter()
         .find(|lane| *lane as u8 == number)
-        .ok_or(Malformed("the kind of a lane"))
+        .ok_or(Malformed("unknown channel kind"))
 }
 
 /// Hash of a text that every node must have alike.

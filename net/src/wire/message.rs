@@ -1,11 +1,11 @@
-//! What frames carry: archives (rkyv: little-endian, aligned, 32-bit relative pointers) whose types are frozen. A
-//! later version adds variants behind those that are there, no larger than these, and sends them to nobody who
-//! speaks an earlier one.
+//! The messages in frames: rkyv archives (little-endian, aligned, 32-bit relative pointers) with
+//! frozen types. A later version may append variants that are no larger than the existing ones, and
+//! never sends them to an older peer.
 //!
-//! Packing shares keys, records and small shards with what it packs; opening shares small shards with the body that
-//! arrived, and copies keys and records: a drive remembers these, and each would keep a whole body in memory.
-//! Payload does not stand in bodies: a request or reply says how many blocks of it are its own, in the order in which
-//! they stand in the frame.
+//! Encoding shares keys, records and small shards with its input. Decoding shares small shards with
+//! the received body, but copies keys and records, because a drive retains them and each would keep
+//! a whole body in memory. Payload follows the body: each request or reply states its number of
+//! blocks, in frame order.
 
 mod call;
 mod parts;
@@ -23,11 +23,12 @@ pub use call::{Awaited, Call, CallAnswer, Description, SeatFound, Standing, Told
 use super::Malformed;
 use basalt_engine::request::{Reply, Request};
 
-/// The newest version of the messages, and the oldest that is still understood. Nodes that agree on one also decide
-/// by the same quorums: since 2, three quarters of 12 and 16 drives are enough at ballot 0. Since 3, who opens a
-/// bucket again claims its closing first. Since 4, nodes tell each other what operators look at. Since 5, drives tell how
-/// much buckets have. Since 6, maps have generations. Since 7, nodes tell each other events. Since 8, drives free
-/// superseded payloads while their set is degraded.
+/// The newest version of the messages, and the oldest that is still understood. Nodes that agree on
+/// one also decide by the same quorums: since 2, three quarters of 12 and 16 drives are enough at
+/// ballot 0. Since 3, a node that reopens a bucket claims its closing first. Since 4, nodes
+/// exchange traces and logs. Since 5, drives report bucket usage. Since 6, maps have generations.
+/// Since 7, nodes exchange events. Since 8, drives free superseded payloads while their set is
+/// degraded.
 pub const VERSION: u8 = 8;
 /// What all nodes speak once a map has a generation.
 pub const VERSION_OF_GENERATIONS: u8 = 6;
@@ -107,19 +108,19 @@ pub fn open_call_answer(body: Body) -> Result<(u32, CallAnswer), Malformed> {
     call::open_answer(&Bytes::from_owner(body))
 }
 
-/// An ask that arrived, checked; its payload is still to be received.
+/// A received and validated request batch whose payload is still to be read.
 pub struct ArrivedAsk {
     body: Bytes,
     segments: Vec<BlockCount>,
 }
 
-/// Answers that arrived, likewise.
+/// A received and validated reply batch whose payload is still to be read.
 pub struct ArrivedAnswers {
     body: Bytes,
     segments: Vec<BlockCount>,
 }
 
-/// What an ask asks.
+/// A decoded request batch.
 pub struct Asked {
     pub ticket: u32,
     pub set: SetIndex,
@@ -131,7 +132,7 @@ impl ArrivedAsk {
         let body = Bytes::from_owner(body);
         let ask = access::<ArchivedAsk>(&body)?;
         if ask.requests.is_empty() || ask.requests.len() > SET_DRIVES_MAX {
-            return Err(Malformed("the number of requests of an ask"));
+            return Err(Malformed("invalid request count in a batch"));
         }
         let lengths = ask.requests.iter().filter_map(|request| request.1.payload_blocks());
         let segments = segments(lengths, payload_bytes)?;
@@ -192,7 +193,7 @@ fn segments(
     let all: u64 = segments.iter().map(|length| length.bytes()).sum();
     match all == payload_bytes as u64 && segments.iter().all(|length| length.0 > 0) {
         true => Ok(segments),
-        false => Err(Malformed("the payload is not as long as the messages say")),
+        false => Err(Malformed("payload length does not match the messages")),
     }
 }
 
@@ -213,7 +214,7 @@ where
     T: rkyv::Portable
         + for<'a> rkyv::bytecheck::CheckBytes<rkyv::api::high::HighValidator<'a, rancor::Failure>>,
 {
-    rkyv::access::<T, rancor::Failure>(body).map_err(|_| Malformed("the body of a frame"))
+    rkyv::access::<T, rancor::Failure>(body).map_err(|_| Malformed("invalid frame body"))
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! One operation of the ring: what is asked, the memory it needs, and what follows from each answer
-//! of the kernel.
+//! One ring operation: its parameters, its memory, and the handling of each completion.
 
 use std::ffi::CString;
 use std::os::fd::RawFd;

@@ -1,13 +1,14 @@
-//! The thread that hands one drive's operations to the kernel, and nothing else.
+//! The thread that submits one drive's operations to the kernel.
 //!
-//! It alone opens the drive's file, owns the io_uring ring for it, and closes both. What the kernel
-//! blocks or counts by thread (a submission that waits for the file system, the workers of the ring)
-//! therefore holds up this drive and no other.
+//! Only this thread opens the drive's file, owns its io_uring ring, and closes both. Per-thread
+//! blocking and limits in the kernel (a submission that waits for the file system, the ring's
+//! workers) therefore affect only this drive.
 //!
-//! A core and the thread share two queues without locks. The thread sleeps in one place: in the
-//! kernel, for a completion. The core's bell for it is a descriptor that the ring polls, and is rung
-//! only when the thread said that it sleeps, and not before the core's other tasks have had their turn ([`Sleepers`]): both
-//! run on one processor, so the thread would come in between for each single operation.
+//! The core and the thread share two lock-free queues. The thread sleeps only in the kernel,
+//! waiting for a completion. The core wakes it through a descriptor that the ring polls, only if
+//! the thread has flagged itself asleep, and only after the core's other tasks have run
+//! ([`Sleepers`]). Both run on one CPU, so an immediate wake-up would preempt the core for every
+//! operation.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -87,7 +88,7 @@ impl Shared {
     }
 }
 
-/// The threads that a core has handed something while they slept.
+/// Sleeping submitter threads for which the core has queued work.
 #[derive(Default)]
 pub(super) struct Sleepers {
     threads: RefCell<Vec<Arc<Shared>>>,

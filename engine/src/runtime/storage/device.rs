@@ -1,4 +1,4 @@
-//! What is asked of a block device and not of a file. Every call here may block: none is made on a core.
+//! System calls specific to block devices. Each may block, so none runs on a core.
 
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom};

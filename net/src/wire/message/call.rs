@@ -1,4 +1,5 @@
-//! Questions to a node itself: what its drives are, and the steps by which sets are formed.
+//! Calls addressed to a node rather than a drive, such as identifying its drives and formatting
+//! erasure sets.
 
 use basalt_engine::request as engine;
 use basalt_engine::superblock::SetCount;
@@ -50,7 +51,7 @@ impl Call {
     }
 }
 
-/// What operators look at while it happens.
+/// A live stream that an operator can subscribe to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Topic {
     /// Requests that were answered.
@@ -61,7 +62,7 @@ pub enum Topic {
     Events(Awaited),
 }
 
-/// Which events.
+/// A filter for bucket events.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Awaited {
     /// A bit for each.
@@ -70,7 +71,7 @@ pub struct Awaited {
     pub bucket: Option<u64>,
 }
 
-/// Which requests.
+/// A filter for request traces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Wanted {
     pub s3: bool,
@@ -80,7 +81,7 @@ pub struct Wanted {
     pub nanos_min: u64,
 }
 
-/// What a node has seen, until a moment of its own from which on it is asked next.
+/// A node's stream entries, and its cursor for the next poll.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Told {
     pub until: u64,
@@ -107,7 +108,7 @@ pub struct Description {
     pub connected: Vec<NodeIndex>,
 }
 
-/// What stands at one of the node's seats.
+/// The state of one of the node's drive positions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeatFound {
     pub set: SetIndex,

@@ -1,4 +1,4 @@
-//! What requests and replies have in common: slots, records, certificates, maps.
+//! Wire types shared by requests and replies: slots, records, certificates and maps.
 
 use basalt_engine::record::Record;
 use basalt_engine::request as engine;
@@ -11,7 +11,7 @@ use rkyv::{Archive, Serialize};
 
 use crate::wire::Malformed;
 
-/// Turns what arrived in `body` into what it stands for.
+/// Decodes a wire value in `body` into its in-memory type.
 pub(super) trait Open {
     type Meaning;
     fn open(&self, body: &Bytes) -> Result<Self::Meaning, Malformed>;
@@ -38,7 +38,7 @@ pub(super) fn bytes(body: &Bytes, part: &ArchivedVec<u8>) -> Bytes {
 }
 
 pub(super) fn key(part: &ArchivedVec<u8>) -> Result<units::Key, Malformed> {
-    units::Key::from_stored(Bytes::copy_from_slice(part)).ok_or(Malformed("a key"))
+    units::Key::from_stored(Bytes::copy_from_slice(part)).ok_or(Malformed("invalid key"))
 }
 
 pub(super) fn record(part: &ArchivedVec<u8>) -> Result<Record, Malformed> {
@@ -66,7 +66,7 @@ impl ArchivedSlot {
     pub(super) fn get(&self) -> Result<units::Slot, Malformed> {
         let (generation, sequence) = (self.generation.to_native(), self.sequence.to_native());
         match sequence {
-            u32::MAX => Err(Malformed("a slot that no other can follow")),
+            u32::MAX => Err(Malformed("slot number out of range")),
             _ => Ok(units::Slot { generation, sequence }),
         }
     }
@@ -244,9 +244,10 @@ impl Open for ArchivedSetMap {
             Some([last]) => (last.0.to_native() >> 8, usize::from(last.0.to_native() as u8)),
             _ => (0, self.drives.len()),
         };
-        let generation = u32::try_from(generation).map_err(|_| Malformed("a generation"))?;
+        let generation =
+            u32::try_from(generation).map_err(|_| Malformed("generation out of range"))?;
         if !(1..=units::SET_DRIVES_MAX).contains(&count) {
-            return Err(Malformed("the number of drives of a map"));
+            return Err(Malformed("invalid drive count in an erasure set map"));
         }
         let member = |member: &<(u128, bool) as Archive>::Archived| engine::Member {
             drive: DriveId(member.0.to_native()),

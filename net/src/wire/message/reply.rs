@@ -1,7 +1,6 @@
-//! What a drive answers, as it travels.
+//! The wire form of drive replies.
 //!
-//! An error keeps its kind and its numbers; the words for it stay in the log of the node that has the
-//! drive.
+//! An error keeps its kind and numeric fields. Its text stays in the log of the drive's node.
 
 use std::time::Duration;
 
@@ -237,7 +236,7 @@ impl ArchivedReply {
                 To::Closed(buckets.iter().map(|bucket| Incarnation(bucket.to_native())).collect())
             }
             Self::Run { blocks, checksums } => {
-                let buffer = payload.next().ok_or(Malformed("too little payload"))?;
+                let buffer = payload.next().ok_or(Malformed("payload too short"))?;
                 if checksums.len() as u64 != u64::from(blocks.to_native()) {
                     return Err(Malformed("a run without a checksum for each block"));
                 }
@@ -338,7 +337,7 @@ impl Open for ArchivedListEntry {
         let group_bytes = self.group_bytes.as_ref().map(|bytes| bytes.to_native());
         let within = basalt_engine::units::KEY_PREFIX_BYTES..=key.as_bytes().len();
         if group_bytes.is_some_and(|bytes| !within.contains(&(bytes as usize))) {
-            return Err(Malformed("a group longer than its key"));
+            return Err(Malformed("common prefix longer than its key"));
         }
         let slots = self.slots.iter().map(|slot| slot.open(body));
         Ok(engine::ListEntry { key, group_bytes, slots: slots.collect::<Result<_, _>>()? })
@@ -495,9 +494,9 @@ impl From<Error> for Failure {
 impl ArchivedFailure {
     fn get(&self) -> Error {
         match self {
-            Self::Unavailable => {
-                Error::Unavailable { reason: "its node says so, and the log there says why" }
-            }
+            Self::Unavailable => Error::Unavailable {
+                reason: "reported by its node; see that node's log for the cause",
+            },
             Self::Io { at, errno } => Error::Io {
                 operation: "I/O on another node",
                 at: BlockIndex(at.to_native()),

@@ -1,4 +1,4 @@
-//! Requests to a drive, as they travel.
+//! The wire form of drive requests.
 
 use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::request as engine;
@@ -391,7 +391,7 @@ impl ArchivedRequest {
             Self::StageWrite { payload: id, run, .. } => To::StageWrite {
                 payload: PayloadId(id.to_native()),
                 run: run.to_native(),
-                buffer: SharedBuffer::from(payload.next().ok_or(Malformed("too little payload"))?),
+                buffer: SharedBuffer::from(payload.next().ok_or(Malformed("payload too short"))?),
             },
             Self::StageSeal { payload } => {
                 To::StageSeal { payload: PayloadId(payload.to_native()) }
