@@ -1,16 +1,14 @@
-//! S3 over HTTP.
+//! The S3 API over HTTP.
 //!
-//! One way in: `connection` runs HTTP/1.1 on a stream; `service` takes each request through
-//! `target` (raw bytes to names), `auth` (who asks, and may they), `operation` (what is asked) to
-//! the operations in `bucket`, `object`, `read`, `copy`, `listing`, `multipart`, `uploads`,
-//! `tagging`, `tarball`, `deletion`, `bucket_policy`, `configuration`, `lock`, `lifecycle`,
-//! `encryption`, `tiers`, `replication`, `post` (forms) and `unset`. `body` is the
-//! only way to a request's bytes; it decodes and verifies. `monitoring` answers health and metrics,
-//! `administration` lets root ask what `crate::admin` tells, `tally` counts, `traced` notes what operators look at.
-//! `events` tells others what requests did; `sites` keeps deployments alike.
-//! `console` is a client of all that, on a port of its own. `error` is the only place where errors become S3 codes.
+//! Every request takes one path. The connection runs HTTP/1.1 on a stream. The service decodes the
+//! request target, authenticates the caller, identifies and authorizes the operation, and calls its
+//! handler. Handlers read request data only through the body reader, which decodes and verifies it.
+//! Errors become S3 codes in a single module.
 //!
-//! Nothing here is `Send`: a [`Server`] is one core's.
+//! The same server provides health, metrics, the admin API, tracing, event notifications and
+//! replication. The console is a client of these APIs on a separate port.
+//!
+//! Nothing here is `Send`: each [`Server`] belongs to one core.
 
 mod administration;
 mod answer;
@@ -123,7 +121,7 @@ pub use watch::Patience;
 /// The first path segment of what monitoring asks; no bucket can have this name.
 const HEALTH_BUCKET: &str = "minio";
 
-/// What an operator decides about the S3 endpoint.
+/// Operator settings for the S3 endpoint.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub credentials: Credentials,
@@ -154,7 +152,7 @@ pub struct Settings {
     pub origins: Origins,
 }
 
-/// How metrics are told.
+/// Access rule and source of the metrics pages.
 pub struct Metrics {
     /// To anybody; otherwise to the bearer of a token of somebody who may.
     pub are_public: bool,
@@ -301,22 +299,22 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self.inner.settings
     }
 
-    /// For the one core that sends the log of the node.
+    /// The webhooks, for the core that ships the node's log.
     pub fn reports(&self) -> Rc<Webhooks<R>> {
         Rc::clone(&self.inner.reports)
     }
 
-    /// Who is told of the events of this core.
+    /// The subscribers to this core's events.
     pub fn listeners(&self) -> &Rc<Listeners> {
         &self.inner.events.listeners
     }
 
-    /// Who is told of the requests of this core.
+    /// The subscribers to this core's request traces.
     pub fn onlookers(&self) -> &Rc<Onlookers> {
         &self.inner.onlookers
     }
 
-    /// From now on requests of S3 wait, or go on.
+    /// Freezes or unfreezes S3 requests.
     pub fn freeze(&self, is_frozen: bool) {
         self.inner.frost.set(is_frozen);
     }
@@ -334,7 +332,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
     }
 
-    /// Returns when no audit and no event would be lost any more if the process ended, or after a while.
+    /// Waits, up to a timeout, until the process can exit without losing audit entries or events.
     pub async fn settle_webhooks(&self) {
         join(self.inner.audits.settle(), self.inner.events.targets.settle()).await;
     }
@@ -351,7 +349,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.inner.gate.region()
     }
 
-    /// From now on it goes by these.
+    /// Applies changed settings.
     pub fn adjust(&self, adjustable: &Adjustable) {
         self.inner.gate.set_region(adjustable.region.as_deref());
         self.inner.origins.replace(adjustable.origins.clone());

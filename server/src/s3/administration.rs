@@ -1,4 +1,4 @@
-//! What administrators ask, below `/minio/admin/`: answered and refused in JSON.
+//! Routes admin API requests under `/minio/admin/`. Responses and errors are JSON.
 
 mod account;
 mod bodies;
@@ -32,7 +32,8 @@ use bodies::Sent;
 use signed::Signed;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// Where the host names a bucket, the path is a key.
+    /// Whether the request is for the admin API. In a virtual-host request the path is always an
+    /// object key.
     pub(super) fn is_administration(&self, uri: &Uri, headers: &HeaderMap) -> bool {
         admin::operation(uri.path()).is_some() && self.inner.domains.bucket(headers).is_none()
     }
@@ -49,7 +50,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         // Clients learn from it which version to speak, before they can know that they may.
         if let Asked::OtherVersion(version) = asked {
             let spoken = admin::VERSION;
-            let text = format!("The admin API is spoken in version {spoken}, not in {version:?}.");
+            let text = format!("This server supports admin API version {spoken}, not {version:?}.");
             return Err(Failure::new(Code::AdminVersionMismatch, text));
         }
         let signed = Signed {
@@ -124,7 +125,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                     Some("freeze") => Question::Freeze { is_frozen: true, is_dry },
                     Some("unfreeze") => Question::Freeze { is_frozen: false, is_dry },
                     other => {
-                        let what = format!("The action {} of nodes", other.unwrap_or_default());
+                        let what = format!("The service action {}", other.unwrap_or_default());
                         return Err(Failure::not_implemented(&what));
                     }
                 };

@@ -1,5 +1,5 @@
-//! Answers: their headers and bodies. A body never ends early and passes for complete: when an
-//! object's bytes cannot be read to their end, the connection is aborted.
+//! Builds response headers and bodies. If an object cannot be read to its end, the connection is
+//! aborted, so a truncated body never appears complete.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -25,7 +25,7 @@ const WARM_BYTES: usize = 256 << 10;
 
 pub(super) type Answer<M, R> = Response<AnswerBody<ObjectBody<M, R>, R>>;
 
-/// The body of an answer. While it lives, its request has not ended.
+/// A response body. The request is in progress until the body is dropped.
 pub(super) struct AnswerBody<S, R: Runtime> {
     content: Content<S>,
     /// The size of a document that was built for this response. Object data is not counted here.
@@ -58,7 +58,7 @@ type Next<S> = Pin<Box<dyn Future<Output = (S, object::Result<Option<Bytes>>)>>>
 pub(super) enum Broken {
     #[error("the object cannot be read: {0}")]
     Unreadable(object::Error),
-    #[error("the object's body has another length than its record says")]
+    #[error("the length of the object's data differs from the size in its record")]
     Length,
 }
 
@@ -201,7 +201,7 @@ impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
                 Poll::Ready(Some(Ok(bytes)))
             }
             Err(broken) => {
-                tracing::error!(%broken, "an answer was cut off");
+                tracing::error!(%broken, "response body aborted");
                 self.content = Content::Ended;
                 Poll::Ready(Some(Err(broken)))
             }
@@ -233,14 +233,14 @@ pub(super) fn text<M: Mailbox, R: Runtime>(text: String) -> Answer<M, R> {
     answer
 }
 
-/// Sets a header whose value is known to be sendable, or leaves it out: values come from requests
-/// that a server of another version may have accepted.
+/// Sets a header, or omits it if the value is invalid. Stored values may have been accepted by a
+/// different server version.
 pub(super) fn set<B>(answer: &mut Response<B>, name: HeaderName, value: &str) {
     match HeaderValue::from_bytes(value.as_bytes()) {
         Ok(value) => {
             answer.headers_mut().insert(name, value);
         }
-        Err(_) => tracing::warn!(%name, "a header that cannot be sent was left out"),
+        Err(_) => tracing::warn!(%name, "response header omitted: its value is not valid in HTTP"),
     }
 }
 

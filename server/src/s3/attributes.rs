@@ -1,7 +1,7 @@
-//! What the headers of a request say about an object: metadata, storage class, conditions, ranges.
+//! Parses object attributes from request headers: metadata, storage class, conditions and ranges.
 //!
-//! Only the names listed here and `x-amz-meta-` ever reach an object's metadata, so that nothing
-//! internal can be set from outside.
+//! Only the headers listed here and `x-amz-meta-` headers reach an object's metadata, so clients
+//! cannot set internal fields.
 
 use std::borrow::Cow;
 
@@ -69,7 +69,8 @@ pub(super) fn metadata(headers: &HeaderMap) -> Result<Metadata, Failure> {
     Ok(metadata)
 }
 
-/// Those of a copy that keeps its source's: all but the redirect and the legal hold, which are each object's own.
+/// The metadata that a copy inherits from its source: everything except the redirect and the legal
+/// hold.
 pub(super) fn copied(source: &Metadata, headers: &HeaderMap) -> Result<Metadata, Failure> {
     let is_own = |(name, _): &&(String, String)| name == REDIRECT || name == HOLD_OFF.0;
     let own = metadata(headers)?;
@@ -120,7 +121,7 @@ fn without_aws_chunked(value: &str) -> String {
     kept.join(", ")
 }
 
-/// A value that is kept with an object, as a header of an answer.
+/// Encodes a stored metadata value for a response header.
 pub(super) fn sent<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
     match name.starts_with(USER_PREFIX) {
         true => encoded_word::encode(value),
@@ -140,7 +141,7 @@ pub(super) fn storage_class(headers: &HeaderMap) -> Result<StorageClass, Failure
     }
 }
 
-/// The name of its tier, where a version is on one.
+/// The storage class to report. For a transitioned version this is the tier's name.
 pub(super) fn shown_class(class: StorageClass, tier: Option<&str>) -> &str {
     tier.unwrap_or(storage_class_name(class))
 }
@@ -157,7 +158,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Failu
     let mut values = headers.get_all(name).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
-        let text = format!("The header {name} stands there more than once.");
+        let text = format!("The header {name} occurs more than once.");
         return Err(Failure::argument(name, String::from_utf8_lossy(value.as_bytes()), text));
     }
     let value = value.to_str().map_err(|_| {
@@ -177,11 +178,11 @@ fn is_etag(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(is_part)
 }
 
-/// The condition of a write. What S3 knows for reads alone is refused, not passed over.
+/// Parses the precondition of a write. Conditions that S3 defines only for reads are rejected.
 pub(super) fn write_condition(headers: &HeaderMap) -> Result<Condition, Failure> {
     for name in ["if-modified-since", "if-unmodified-since"] {
         if headers.contains_key(name) {
-            return Err(Failure::not_implemented(&format!("The header {name} of a write")));
+            return Err(Failure::not_implemented(&format!("The header {name} on a write request")));
         }
     }
     match (text(headers, "if-match")?, text(headers, "if-none-match")?) {
@@ -192,21 +193,21 @@ pub(super) fn write_condition(headers: &HeaderMap) -> Result<Condition, Failure>
         }
         // Taken for an ETag it would hold for every object.
         (None, Some(other)) => {
-            let text = "If-None-Match of a write is * or one ETag.";
+            let text = "If-None-Match on a write request must be * or a single ETag.";
             Err(Failure::argument("If-None-Match", other, text))
         }
         (Some("*"), None) => Ok(Condition::Present),
         (Some(etag), None) => Ok(Condition::Matches(unquoted(etag).to_owned())),
         (Some(_), Some(_)) => {
-            Err(Failure::not_implemented("If-Match together with If-None-Match of a write"))
+            Err(Failure::not_implemented("If-Match together with If-None-Match on a write request"))
         }
     }
 }
 
-/// The condition of a deletion: that there is something else to keep is none.
+/// Parses the precondition of a delete. `If-None-Match` is rejected.
 pub(super) fn delete_condition(headers: &HeaderMap) -> Result<Condition, Failure> {
     match headers.contains_key("if-none-match") {
-        true => Err(Failure::not_implemented("The header if-none-match of a deletion")),
+        true => Err(Failure::not_implemented("The header if-none-match on a delete request")),
         false => write_condition(headers),
     }
 }
@@ -278,9 +279,8 @@ impl<'a> ReadConditions<'a> {
     }
 }
 
-/// The condition that a refusal of this request with 412 is about, as S3 writes it. A write has one
-/// at most, and a read is refused for the first that is weighed. Not told where the source of a copy
-/// has conditions as well.
+/// Names the condition to report in a 412 response. A write has at most one, and a read reports the
+/// first that is evaluated. Returns `None` if the copy source has conditions too.
 pub(super) fn failing_condition(headers: &HeaderMap) -> Option<&'static str> {
     let names = [
         ("if-match", "If-Match"),
@@ -308,7 +308,8 @@ pub(super) enum Selection {
     Unsatisfiable,
 }
 
-/// A Range that is no single range of bytes selects the whole, as HTTP wants it.
+/// Evaluates the Range header. Anything but a single byte range selects the whole object, as HTTP
+/// specifies.
 pub(super) fn select(headers: &HeaderMap, info: &ObjectInfo) -> Result<Selection, Failure> {
     let Some(range) = text(headers, "range")? else { return Ok(Selection::Whole) };
     if let Some(validator) = text(headers, "if-range")?

@@ -1,7 +1,7 @@
-//! Who asks, and whether they may. The only place that decides either.
+//! Authenticates and authorizes requests. No other module does either.
 //!
-//! A request is of exactly one [`Kind`]. Here its signature is verified; [`decision`] asks the
-//! policies. What runs an operation takes an [`Authorized`], which nothing else can make.
+//! A request has exactly one [`Kind`]. This module verifies its signature, and [`decision`]
+//! evaluates the policies. Handlers require an [`Authorized`], which no other code can construct.
 
 mod administrator;
 mod bearer;
@@ -63,7 +63,7 @@ const ONE_ALGORITHM: &str = "X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\""
 /// Fields of a form by which version 2 signs its policy.
 const FORM_FIELDS_2: [&str; 2] = ["awsaccesskeyid", "signature"];
 
-/// Decides for one core.
+/// Authenticates the requests of one core.
 pub(super) struct Gate {
     users: Users,
     /// `None`: a client may sign for any region.
@@ -72,7 +72,7 @@ pub(super) struct Gate {
     keys: SigningKeys,
 }
 
-/// The part of a request that decides about it.
+/// The parts of a request that authentication uses.
 pub(super) struct Head<'a> {
     pub(super) method: &'a str,
     pub(super) target: &'a Target,
@@ -103,7 +103,7 @@ impl Purpose {
     }
 }
 
-/// Who asks.
+/// The caller's identity.
 #[derive(Clone)]
 pub(super) enum Identity {
     Root,
@@ -111,7 +111,7 @@ pub(super) enum Identity {
     Anonymous,
 }
 
-/// By what a request proves who it comes from.
+/// The part of the request that carried its signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Proof {
     Nothing,
@@ -128,7 +128,7 @@ enum Proof {
     },
 }
 
-/// A request of which is known who sent it.
+/// A request whose caller has been identified.
 pub(super) struct Authenticated {
     identity: Identity,
     proof: Proof,
@@ -151,7 +151,7 @@ impl Authenticated {
         matches!(self.identity, Identity::Anonymous)
     }
 
-    /// The name of a user; root and the anonymous have none here.
+    /// The user name, or `None` for root and anonymous callers.
     pub(super) fn user(&self) -> Option<&str> {
         match &self.identity {
             Identity::User(subject) => Some(&subject.name),
@@ -160,7 +160,7 @@ impl Authenticated {
     }
 }
 
-/// How a request says who it comes from.
+/// The authentication method of a request.
 #[derive(Debug, PartialEq, Eq)]
 enum Kind<'a> {
     /// Nothing in it looks like a signature.
@@ -240,7 +240,7 @@ impl Gate {
         self.region.replace(region.map(Rc::from));
     }
 
-    /// The one decision about who asks.
+    /// Verifies the signature and identifies the caller.
     pub(super) fn authenticate(
         &self,
         head: &Head<'_>,
@@ -252,11 +252,14 @@ impl Gate {
             Kind::Anonymous => anonymous(head),
             Kind::HeaderV2(_) | Kind::QueryV2 if !self.takes_version_2 => Err(version_2()),
             Kind::HeaderV2(fields) => self.header_2(head, fields, now_ms),
-            Kind::QueryV2 if head.headers.contains_key(super::deletion::FORCE) => {
-                Err(denied("A link of version 2 cannot sign x-minio-force-delete; use version 4."))
-            }
+            Kind::QueryV2 if head.headers.contains_key(super::deletion::FORCE) => Err(denied(
+                "A presigned URL with signature version 2 cannot sign \
+                    x-minio-force-delete; use version 4.",
+            )),
             Kind::QueryV2 => self.presigned_2(head, now_ms),
-            Kind::PostForm => Err(denied("A form is authorized by its fields alone.")),
+            Kind::PostForm => {
+                Err(denied("A POST upload must be authenticated by its form fields only."))
+            }
             Kind::Unknown(value) => Err(unknown_kind(value)),
             Kind::Conflicting => Err(Failure::new(
                 Code::InvalidArgument,
@@ -265,8 +268,8 @@ impl Gate {
         }
     }
 
-    /// The one decision about who signed a form, and what its policy allows. One without any field
-    /// of a signature is anybody's, and has no policy of its own.
+    /// Verifies the signature and policy of a POST upload. A form without signature fields is
+    /// anonymous and has no POST policy.
     pub(super) fn authenticate_form(
         &self,
         form: &Form,
@@ -490,7 +493,7 @@ pub(super) fn is_form(head: &Head<'_>) -> bool {
     Kind::of(head) == Kind::PostForm
 }
 
-/// Whether nobody has signed a request.
+/// Whether the request has no signature.
 pub(super) fn is_unsigned(head: &Head<'_>) -> bool {
     Kind::of(head) == Kind::Anonymous
 }

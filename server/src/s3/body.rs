@@ -1,8 +1,8 @@
-//! The body of a request as a [`Source`]: decoded, hashed once for each algorithm that somebody
-//! asked for, and verified at its end. Payload bytes are passed on as they came, not copied.
+//! Provides the request body as a [`Source`]: decoded, hashed once per requested algorithm, and
+//! verified at its end. Payload bytes are not copied.
 //!
-//! [`RequestBody::finish`] succeeds only after the whole body arrived and everything that was
-//! stated about it held: length, signatures of chunks and trailers, payload hash, checksums, MD5.
+//! [`RequestBody::finish`] succeeds only after the whole body has arrived and its length, chunk and
+//! trailer signatures, payload hash, checksums and MD5 are verified.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -27,7 +27,7 @@ use crate::object::{Algorithm, Checksum, Hasher, Source, Sums};
 /// A request holds its document, what was parsed from it, and what it makes of that.
 const DOCUMENT_COPIES: u64 = 3;
 
-/// What a body has to be, learned from the head of its request.
+/// The encoding, length and checksums that the request head declares for the body.
 pub(super) struct Expected {
     decoder: Option<Decoder>,
     /// Decoded length; `None` only where neither header says it.
@@ -59,7 +59,7 @@ enum Stated {
     Nothing,
 }
 
-/// What the x-amz-checksum headers of a request speak of.
+/// The data that a request's x-amz-checksum headers apply to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Checksums {
     /// Of the body; this one is computed and kept where the client states none.
@@ -87,7 +87,7 @@ impl Expected {
             let length = value.to_str().ok().and_then(parse_decimal);
             length.map(Some).ok_or_else(|| {
                 let shown = String::from_utf8_lossy(value.as_bytes());
-                Failure::argument(name, shown, format!("The header {name} is no length."))
+                Failure::argument(name, shown, format!("The header {name} is not a valid length."))
             })
         };
         let has_no_length =
@@ -160,7 +160,8 @@ pub(super) async fn document<B: Body<Data = Bytes> + Unpin, R: Runtime>(
     RequestBody::new(body, watch, expected).document().await
 }
 
-/// As [`document`], of up to `bytes_max` bytes; what is longer is not read, and refused as `long` says.
+/// Like [`document`], but rejects a body above `bytes_max` with the error from `long`, without
+/// reading it.
 pub(super) async fn document_within<B: Body<Data = Bytes> + Unpin, R: Runtime>(
     bytes_max: usize,
     long: impl Fn() -> Failure,
@@ -265,7 +266,8 @@ impl<'a, B: Body<Data = Bytes> + Unpin, R: Runtime> RequestBody<'a, B, R> {
         self.document_within(DOCUMENT_BYTES_MAX, || too_long(DOCUMENT_BYTES_MAX)).await
     }
 
-    /// As [`Self::document`], of up to `bytes_max` bytes; what is longer is not read, and refused as `long` says.
+    /// Like [`Self::document`], but rejects a body above `bytes_max` with the error from `long`,
+    /// without reading it.
     pub(super) async fn document_within(
         mut self,
         bytes_max: usize,
@@ -398,7 +400,7 @@ impl<B: Body<Data = Bytes> + Unpin, R: Runtime> Source for RequestBody<'_, B, R>
             kept.push(Checksum { algorithm: check.algorithm, value, composite: false });
         }
         if trailers.len() > trailers_used {
-            return Err(SourceError::Trailers("one that was not announced"));
+            return Err(SourceError::Trailers("a trailer was not announced"));
         }
         // Checks are used up: a second call must not find a body without any.
         self.complete = false;

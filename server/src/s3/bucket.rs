@@ -1,4 +1,4 @@
-//! Operations on buckets: create, look, list, delete.
+//! Handles requests to create, inspect, list and delete buckets.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -37,7 +37,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<Answer<M, R>, Failure> {
         let mut asker = admitted.asker;
         if asker.is_anonymous() {
-            return Err(asker.refusal("Buckets are shown to users only.".to_owned()));
+            return Err(asker.refusal("Anonymous users cannot list buckets.".to_owned()));
         }
         let limit = match request.target.query.filled("max-buckets") {
             None => BUCKETS_MAX,
@@ -273,7 +273,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-/// What the document of a new bucket says.
+/// The parsed body of CreateBucket.
 #[derive(Default)]
 struct Creation {
     /// The region.
@@ -289,7 +289,7 @@ impl Creation {
         let root = xml::parse(document, "CreateBucketConfiguration")?;
         // Of buckets that are directories in one zone.
         if let Some(child) = ["Location", "Bucket"].iter().find(|name| root.child(name).is_some()) {
-            return Err(Failure::not_implemented(&format!("{child} of a new bucket")));
+            return Err(Failure::not_implemented(&format!("{child} in a CreateBucket request")));
         }
         let location = root.child_text("LocationConstraint").map(|text| text.trim().to_owned());
         let tags = root.child("Tags").map(tagging::of_new_bucket).transpose()?;

@@ -1,7 +1,8 @@
-//! The policy of a bucket: kept as it was put, and answered byte for byte unless only its compact form fits.
+//! Handles bucket policy requests. A policy is stored and returned byte for byte, unless only its
+//! compact form fits.
 //!
-//! Where S3 and MinIO answer a PUT differently, MinIO's own clients (`mc`, its consoles and SDKs) get MinIO's answer. Who
-//! may do it, and what a policy allows, never depends on the client.
+//! Where S3 and MinIO respond differently to a PUT, MinIO's clients (`mc`, its consoles and SDKs)
+//! get MinIO's response. Authorization and the meaning of a policy never depend on the client.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -56,8 +57,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 
-    /// A document without statements ends the policy: that is how consoles make a bucket private. The cause of a refusal
-    /// stands in its Message, since these clients show nothing else.
+    /// Sets a policy as MinIO does. A document without statements deletes the policy, which is how
+    /// consoles make a bucket private. Errors give their cause in Message, the only field that
+    /// these clients show.
     pub(super) async fn set_policy_as_minio(
         &self,
         bucket: &str,
@@ -90,7 +92,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
         let policy = Policy::accept(&text, Home::Bucket(bucket)).map_err(malformed)?;
         if policy.is_public() && self.public_access(bucket).await?.blocks_policy {
-            let text = "The bucket's public access block lets nobody set a public policy.";
+            let text = "The bucket's public access block does not allow public policies.";
             return Err(Failure::new(Code::AccessDenied, text));
         }
         // Nodes of earlier releases count the white space.
@@ -127,7 +129,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 }
 
 fn too_large(bytes_max: usize, with: &str) -> Failure {
-    let text = format!("A policy has up to {bytes_max} bytes {with} white space.");
+    let text = format!("A policy may have at most {bytes_max} bytes {with} white space.");
     Failure::new(Code::EntityTooLarge, text).with("MaxSizeAllowed", bytes_max.to_string())
 }
 

@@ -1,4 +1,4 @@
-//! S3's checksums: their names, and how they are written.
+//! Parses and formats S3 checksums and their header and element names.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -72,8 +72,8 @@ fn algorithm_of_name(name: &str) -> Option<Algorithm> {
 const ABOUT_CHECKSUMS: [&str; 3] =
     ["x-amz-checksum-algorithm", "x-amz-checksum-mode", "x-amz-checksum-type"];
 
-/// The one checksum that the headers of a request state, as text. One that nobody here can verify is
-/// refused, not passed over.
+/// Returns the single checksum in the request headers, as text. Unsupported algorithms are
+/// rejected.
 pub(super) fn stated(headers: &HeaderMap) -> Result<Option<(Algorithm, &str)>, Failure> {
     for name in ["x-amz-sdk-checksum-algorithm", "x-amz-checksum-algorithm"] {
         let announced = headers.get(name).map(|value| value.to_str().ok());
@@ -129,7 +129,7 @@ pub(super) fn invalid_header(name: &str) -> Failure {
     wrong(format!("Value for {name} header is invalid."))
 }
 
-/// A value that can be nobody's checksum does not match either.
+/// The error for a malformed checksum value.
 pub(super) fn invalid(algorithm: Algorithm) -> Failure {
     let text = format!("Value for {} header is invalid.", header_name(algorithm));
     Failure::new(Code::BadDigest, text)

@@ -1,11 +1,11 @@
-//! Decodes aws-chunked bodies as a stream, without copying what they carry and in bounded memory.
+//! Decodes aws-chunked bodies as a stream, in bounded memory and without copying the payload.
 //!
-//! A chunk is `SIZE[;chunk-signature=HEX]\r\n`, its bytes, `\r\n`; a chunk of size 0 comes last,
-//! then trailers, then an empty line. A trailer may end in LF CR LF, as S3's documentation has it and
-//! minio-go sends it; every other line ends in CR LF. Bytes are passed on before their chunk's signature was
-//! checked: nobody may act on them before [`Decoder::finish`] said that all of it holds.
+//! A chunk is `SIZE[;chunk-signature=HEX]\r\n`, its bytes and `\r\n`. The last chunk has size 0 and
+//! is followed by trailers and an empty line. A trailer may end in LF CR LF, as S3 documents and
+//! minio-go sends; every other line ends in CR LF. Bytes are returned before their chunk's
+//! signature is checked, so the caller must not act on them until [`Decoder::finish`] succeeds.
 //!
-//! An error is final: the decoder answers the same error from then on.
+//! After an error the decoder always returns that same error.
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
@@ -56,7 +56,7 @@ enum State {
     Failed(SourceError),
 }
 
-/// The chain, and the chunk that is passing.
+/// The signature chain and the state of the current chunk.
 struct SignedChunk {
     chain: ChunkChain,
     hash: Sha256,
@@ -209,12 +209,12 @@ impl Decoder {
         }
         self.trailer_end_due = !line.ends_in_crlf;
         if !self.with_trailers {
-            return Err(SourceError::Trailers("one that was not announced"));
+            return Err(SourceError::Trailers("a trailer was not announced"));
         }
         let text = std::str::from_utf8(&line.text)
-            .map_err(|_| SourceError::Trailers("one is not UTF-8"))?;
+            .map_err(|_| SourceError::Trailers("a trailer is not UTF-8"))?;
         let (name, value) =
-            text.split_once(':').ok_or(SourceError::Trailers("one has no colon"))?;
+            text.split_once(':').ok_or(SourceError::Trailers("a trailer has no colon"))?;
         let blank = [' ', '\t'];
         let name = name.trim_matches(blank).to_ascii_lowercase();
         let value = value.trim_matches(blank).to_owned();
@@ -222,7 +222,7 @@ impl Decoder {
             return Err(SourceError::Trailers("there are more than 8"));
         }
         if self.trailers.iter().any(|(earlier, _)| *earlier == name) {
-            return Err(SourceError::Trailers("one came twice"));
+            return Err(SourceError::Trailers("a trailer occurs more than once"));
         }
         self.trailers.push((name, value));
         Ok(())
@@ -247,7 +247,7 @@ impl Decoder {
             }
         }
         if self.trailers.iter().any(|(name, _)| name == TRAILER_SIGNATURE) {
-            return Err(SourceError::Trailers("a signature among unsigned ones"));
+            return Err(SourceError::Trailers("an unsigned body has a trailer signature"));
         }
         self.state = State::Done;
         Ok(())
@@ -284,10 +284,10 @@ impl Line {
 
 fn parse_size(digits: &[u8]) -> Result<u64> {
     if digits.is_empty() || digits.len() > 16 {
-        return Err(SourceError::Malformed("a chunk's size"));
+        return Err(SourceError::Malformed("invalid chunk size"));
     }
     digits.iter().try_fold(0u64, |size, &digit| {
-        let digit = hex_digit(digit).ok_or(SourceError::Malformed("a chunk's size"))?;
+        let digit = hex_digit(digit).ok_or(SourceError::Malformed("invalid chunk size"))?;
         Ok(size << 4 | u64::from(digit))
     })
 }

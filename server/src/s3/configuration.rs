@@ -1,5 +1,5 @@
-//! Configuration of a bucket that is kept as a document: CORS rules, the public access block, ownership
-//! controls. A document is understood before it is kept, and answered as S3 would write it.
+//! Handles bucket configuration documents: CORS rules, the public access block and ownership
+//! controls. A document is validated before it is stored, and returned in S3's format.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -60,11 +60,12 @@ impl Configuration {
         })
     }
 
-    /// Where the server itself cannot read what it keeps, nothing is passed over.
+    /// The error for a stored configuration that cannot be parsed. Such a configuration is never
+    /// ignored.
     pub(super) fn unreadable(self) -> Failure {
         let name = self.setting();
         let text =
-            format!("The bucket's configuration '{name}' cannot be understood; put it again.");
+            format!("The bucket's stored configuration '{name}' cannot be parsed; set it again.");
         Failure::new(Code::InternalError, text)
     }
 
@@ -102,7 +103,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer::empty(StatusCode::OK))
     }
 
-    /// Sets a bucket to what a document says.
+    /// Validates and stores a configuration document.
     pub(super) async fn configure_bucket(
         &self,
         bucket: &str,
@@ -139,8 +140,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         kept.map(|kept| Ownership::parse(&kept).map_err(|_| which.unreadable())).transpose()
     }
 
-    /// Fails where headers ask for an ACL by a name that is none, or for one that gives something to
-    /// others in a bucket that takes none of those.
+    /// Rejects an unknown canned ACL, or one that grants access to others in a bucket that forbids
+    /// it.
     pub(super) async fn check_acl(&self, bucket: &str, headers: &HeaderMap) -> Result<(), Failure> {
         let Some(acl) = headers.get("x-amz-acl") else { return Ok(()) };
         let acl = acl.to_str().unwrap_or_default();
@@ -148,22 +149,22 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             return Ok(());
         }
         if !ACLS_OF_OTHERS.contains(&acl) {
-            let text = "x-amz-acl is none of S3's canned ACLs.";
+            let text = "x-amz-acl is not a valid canned ACL.";
             return Err(Failure::argument("x-amz-acl", acl, text));
         }
         if self.ownership(bucket).await? == Some(Ownership::BucketOwnerEnforced) {
-            let text = "The bucket's ownership controls let nobody set ACLs.";
+            let text = "The bucket's ownership controls do not allow ACLs.";
             return Err(Failure::new(Code::AccessControlListNotSupported, text));
         }
         if PUBLIC_ACLS.contains(&acl) && self.public_access(bucket).await?.blocks_acls {
-            let text = "The bucket's public access block lets nobody set public ACLs.";
+            let text = "The bucket's public access block does not allow public ACLs.";
             return Err(Failure::new(Code::AccessDenied, text));
         }
         Ok(())
     }
 }
 
-/// What of a bucket may not become public, whatever policies and ACLs say.
+/// A bucket's public access block, which overrides policies and ACLs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct PublicAccess {
     pub(super) blocks_acls: bool,
@@ -202,7 +203,8 @@ impl PublicAccess {
     }
 }
 
-/// Whose objects are. All of them are the deployment's; what differs is whether ACLs may be set.
+/// The object ownership setting. The deployment owns all objects, so this only controls whether
+/// ACLs may be set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ownership {
     BucketOwnerEnforced,
@@ -229,7 +231,11 @@ impl Ownership {
     fn parse(document: &[u8]) -> Result<Self, Failure> {
         let root = xml::parse(document, "OwnershipControls")?;
         let named = root.one("Rule")?.word("ObjectOwnership")?.and_then(Self::of_name);
-        named.ok_or_else(|| malformed("ObjectOwnership is none of S3's"))
+        named.ok_or_else(|| {
+            malformed(
+                "ObjectOwnership must be BucketOwnerEnforced, BucketOwnerPreferred or ObjectWriter",
+            )
+        })
     }
 
     pub(super) fn document(self) -> String {

@@ -1,5 +1,5 @@
-//! What AWS documents of each operation, asked over HTTP: errors, limits, paging, ranges, copies,
-//! checksums, links. Written from the documentation; `docs/clients/s3.md` says which operation is tested where.
+//! Tests each operation over HTTP against the AWS documentation: errors, limits, paging, ranges,
+//! copies, checksums and presigned URLs. `docs/clients/s3.md` lists where each operation is tested.
 
 mod checksums;
 mod copies;

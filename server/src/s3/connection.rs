@@ -1,11 +1,12 @@
-//! HTTP/1.1 on one stream, by hyper, with this server's own watch over quiet peers.
+//! Serves HTTP/1.1 on one stream with hyper, and enforces this server's timeouts.
 //!
-//! A connection that ends while its peer is still sending is closed in two steps (RFC 9112, 9.6): nothing
-//! more is sent, and what comes is read and dropped until the peer closes, for a while. Closed at once, the
-//! peer would be told that its connection is broken, and might never see the answer.
+//! If the client is still sending, the connection closes in two steps (RFC 9112, 9.6): the server
+//! stops sending, then discards input until the client closes or a timeout passes. An immediate
+//! close would reset the connection, and the client might miss the response.
 //!
-//! Request smuggling: hyper closes a connection after a request that has both a Content-Length and
-//! a Transfer-Encoding, and refuses obsolete line folding, differing lengths and malformed chunks.
+//! Against request smuggling, hyper closes a connection after a request with both Content-Length
+//! and Transfer-Encoding, and rejects obsolete line folding, conflicting lengths and malformed
+//! chunks.
 
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
@@ -92,7 +93,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         serve(stream, &self.inner.runtime, seen, buffer_bytes, service, stop).await;
     }
 
-    /// Tells one request on `stream` that there are too many connections, and closes it.
+    /// Responds to one request on `stream` with a too-many-connections error, then closes it.
     pub async fn turn_away<S>(&self, stream: S, peer: IpAddr, stop: impl Future<Output = ()>)
     where
         S: Read + Write + Unpin + 'static,
@@ -177,7 +178,7 @@ async fn serve<S, R, F, B>(
                     Verdict::Wait | Verdict::BodyTimedOut => false,
                 };
                 if closes {
-                    tracing::debug!("a connection was closed for its silence");
+                    tracing::debug!("connection closed: the client timed out");
                     return;
                 }
                 watch.keep_answer();
@@ -192,7 +193,7 @@ enum Event {
     Timer,
 }
 
-/// Who sees the progress of a stream, and decides about its silence.
+/// The timeout state and counters that track a stream's progress.
 struct Seen<R> {
     watch: Rc<Watch<R>>,
     tally: Rc<Tally>,
@@ -200,7 +201,7 @@ struct Seen<R> {
     lacks_room: Box<dyn Fn() -> bool>,
 }
 
-/// A stream that tells who sees it about its progress.
+/// A stream that reports its progress to the timeout state and counters.
 struct Watched<S, R> {
     stream: S,
     watch: Rc<Watch<R>>,

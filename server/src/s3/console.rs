@@ -1,8 +1,8 @@
-//! What is served on the port of the console: its files to anybody, and below `/api/` what its pages ask.
+//! Serves the console port: public static files, and the console's API under `/api/`.
 //!
-//! The console is a client of this server that signs for whoever has a session ([`relay`]): it decides about no right,
-//! and touches no object by itself. Only its own files may run as scripts here; every other answer is sandboxed, and
-//! no answer is open to another origin.
+//! The console is a client of this server that signs requests for the signed-in user ([`relay`]).
+//! It makes no authorization decisions and accesses no objects directly. Only its own files may run
+//! as scripts. Every other response is sandboxed, and none is readable from another origin.
 
 mod archive;
 mod relay;
@@ -49,7 +49,7 @@ use signing::Visitor;
 /// Of what pages send that is no object.
 const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 
-/// A page still runs under it, in an origin that is nobody else's.
+/// A content security policy that lets a page run in a unique origin.
 pub(super) const APART: &str =
     "sandbox allow-scripts allow-forms allow-modals allow-popups allow-downloads";
 
@@ -68,7 +68,7 @@ impl Console {
     }
 }
 
-/// Bounds work that begins before any right is asked for. A permit counts until it is dropped.
+/// Limits work that starts before authorization. A permit counts until it is dropped.
 #[derive(Default)]
 struct Permits(Arc<()>);
 
@@ -115,7 +115,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         let outcome = AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
             tracing::error!("a request to the console panicked");
-            Err(Failure::new(Code::InternalError, "The request failed by a fault of the server."))
+            Err(Failure::new(
+                Code::InternalError,
+                "The request failed because of an internal server error.",
+            ))
         });
         let mut reply = outcome.unwrap_or_else(|failure| reply::refusal(&failure));
         if !body.is_end_stream() {
@@ -132,7 +135,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         own.is_some_and(|own| host(headers).is_none_or(|one| one.host().eq_ignore_ascii_case(own)))
     }
 
-    /// On the port of S3: for a person who opens `/`, or comes back from a sign-in that the console began.
+    /// Redirects a browser from the S3 port to the console when it opens `/` or returns from a
+    /// console sign-in.
     pub(super) fn way_to_console(
         &self,
         method: &Method,
@@ -181,7 +185,7 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
             ("POST", "link") => self.link(&visitor),
             ("POST", "check") => self.check_policy(body).await,
             ("GET", "figures") => self.figures(&visitor).await,
-            _ => Err(Failure::not_implemented(&format!("The call {call:.32} of the console"))),
+            _ => Err(Failure::not_implemented(&format!("The console API call {call:.32}"))),
         }
     }
 
@@ -221,7 +225,10 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         // Browsers say so over HTTPS and on loopback.
         let is_own = matches!(self.header("sec-fetch-site"), None | Some("same-origin" | "none"));
         token.filter(|_| is_own).ok_or_else(|| {
-            Failure::new(Code::AccessDenied, "Only the pages of the console may ask this.")
+            Failure::new(
+                Code::AccessDenied,
+                "This API accepts requests only from the console's own pages.",
+            )
         })
     }
 
@@ -243,7 +250,10 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
     /// Metrics and their past, for whoever may read metrics.
     async fn figures(&self, visitor: &Visitor) -> Result<Reply, Failure> {
         if !self.standing(visitor).await?.actions.contains(&Action::Prometheus) {
-            return Err(Failure::new(Code::AccessDenied, "Figures need admin:Prometheus."));
+            return Err(Failure::new(
+                Code::AccessDenied,
+                "Viewing metrics requires the admin:Prometheus permission.",
+            ));
         }
         let span_ms = self.number("seconds")?.saturating_mul(1000);
         let from_ms = self.arrival.now_ms.saturating_sub(span_ms);
@@ -262,8 +272,12 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
 
     async fn read(&self, body: &mut Incoming, bytes_max: usize) -> Result<Bytes, Failure> {
         let expected = Expected::new(Payload::Unsigned, &self.head.headers, Checksums::BODY)?;
-        let long =
-            || Failure::new(Code::InvalidRequest, format!("It has more than {bytes_max} bytes."));
+        let long = || {
+            Failure::new(
+                Code::InvalidRequest,
+                format!("The request body exceeds {bytes_max} bytes."),
+            )
+        };
         RequestBody::new(body, &self.watch, expected).document_within(bytes_max, long).await
     }
 
@@ -285,5 +299,5 @@ fn host(headers: &HeaderMap) -> Option<Authority> {
 }
 
 fn unclear(what: &str) -> Failure {
-    Failure::new(Code::InvalidRequest, format!("The {what} of the request cannot be understood."))
+    Failure::new(Code::InvalidRequest, format!("The request's {what} is missing or not valid."))
 }

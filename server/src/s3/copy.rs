@@ -1,6 +1,6 @@
-//! CopyObject and UploadPartCopy: an object's verified bytes are read and written anew.
+//! Handles CopyObject and UploadPartCopy, which read, verify and rewrite the source's data.
 //!
-//! The source is read at one version: what others do to its key meanwhile does not show.
+//! The copy reads a single version of the source, so concurrent writes to its key are not visible.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -231,7 +231,7 @@ impl Origin {
         }
     }
 
-    /// As a request writes it.
+    /// The source version ID in request syntax.
     pub(super) fn version(&self) -> Option<String> {
         self.version.map(|version| version.to_string())
     }
@@ -286,7 +286,7 @@ pub(super) fn parse_range(text: &str) -> Result<Span, Failure> {
     })
 }
 
-/// The bytes of an object on their way into another.
+/// Streams the source object's data into the destination.
 struct Copied<B> {
     body: Option<B>,
     kept: Algorithm,

@@ -1,5 +1,5 @@
-//! CORS rules of a bucket: which pages of other origins may ask for what. A bucket without rules goes
-//! by those of the server (`origins`).
+//! Parses and evaluates a bucket's CORS rules. A bucket without rules uses the server's allowed
+//! origins.
 
 use http::Response;
 use http::header::{
@@ -18,7 +18,7 @@ pub(super) const METHODS: [&str; 5] = ["GET", "HEAD", "PUT", "POST", "DELETE"];
 /// What an answer depends on.
 const VARIES: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 
-/// In their order: the first that fits counts.
+/// CORS rules in order. The first match applies.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Rules(Vec<Rule>);
 
@@ -34,7 +34,7 @@ pub(super) struct Rule {
     max_age: Option<i64>,
 }
 
-/// What a page asks for.
+/// The origin, method and headers to match against the rules.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wish<'a> {
     pub(super) origin: &'a str,
@@ -46,7 +46,7 @@ pub(super) struct Wish<'a> {
 impl Rules {
     pub(super) fn parse(document: &[u8]) -> Result<Self, Failure> {
         if document.len() > DOCUMENT_BYTES_MAX {
-            return Err(malformed("CORS rules have up to 64 KiB"));
+            return Err(malformed("a CORS configuration may have at most 64 KiB"));
         }
         let root = xml::parse(document, "CORSConfiguration")?;
         root.allow(&["CORSRule"])?;
@@ -97,7 +97,7 @@ impl Rule {
         }
         let invalid = |text: String| Err(Failure::new(Code::InvalidRequest, text));
         if self.id.as_ref().is_some_and(|id| id.chars().count() > ID_CHARACTERS_MAX) {
-            return invalid("The ID of a CORS rule has up to 255 characters.".to_owned());
+            return invalid("The ID of a CORS rule may have at most 255 characters.".to_owned());
         }
         if let Some(method) = self.methods.iter().find(|name| !METHODS.contains(&name.as_str())) {
             return invalid(format!(
@@ -121,7 +121,9 @@ impl Rule {
         }
         let is_text = |value: &String| http::HeaderValue::from_str(value).is_ok();
         if !self.origins.iter().chain(&self.headers).chain(&self.exposed).all(is_text) {
-            return invalid("A CORS rule holds what no header can hold.".to_owned());
+            return invalid(
+                "A CORS rule contains a value that is not valid in an HTTP header.".to_owned(),
+            );
         }
         Ok(())
     }
@@ -157,7 +159,7 @@ impl Rule {
             && headers.filter(|name| !name.is_empty()).all(is_allowed)
     }
 
-    /// Tells the page that this rule lets it in.
+    /// Adds this rule's CORS response headers.
     pub(super) fn open<B>(&self, answer: &mut Response<B>, wish: Wish<'_>) {
         let is_anybodys = self.origins.iter().any(|pattern| pattern == "*");
         if is_anybodys {
@@ -181,7 +183,7 @@ impl Rule {
     }
 }
 
-/// Whether `text` is what `pattern` says, in which one star stands for anything.
+/// Whether `text` matches `pattern`, which may contain one `*` wildcard.
 pub(super) fn fits(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,

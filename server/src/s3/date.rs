@@ -1,8 +1,8 @@
-//! How S3 writes moments: ISO 8601 in XML, HTTP dates in headers, the compact form in signatures.
+//! Parses and formats timestamps: ISO 8601 in XML, HTTP dates in headers, and the compact form in
+//! signatures.
 //!
-//! Times are milliseconds since 1970, UTC, and clients are shown whole seconds everywhere: who compares the
-//! time of a listing with that of a HEAD finds them equal. A time that a calendar of four-digit years cannot show
-//! is shown as its nearest bound.
+//! Times are milliseconds since 1970 in UTC. Clients always see whole seconds, so a listing and a
+//! HEAD report the same time. Times outside four-digit years are clamped.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! DeleteObjects: up to a thousand keys in one request, an answer for each. And what a header asks for: that all goes
-//! which a bucket or a folder has.
+//! Handles DeleteObjects, with up to 1,000 keys and one result per key, and force deletes of a
+//! whole bucket or prefix.
 
 use std::time::Duration;
 
@@ -28,17 +28,17 @@ const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 
 pub(super) const FORCE: &str = "x-minio-force-delete";
 
-/// Whether all is to go that the bucket has, or the folder that is named: so MinIO's clients ask for it.
+/// Whether MinIO's force-delete header requests deletion of everything in the bucket or prefix.
 pub(super) fn is_forced(headers: &HeaderMap) -> Result<bool, Failure> {
     let Some(value) = headers.get(FORCE) else { return Ok(false) };
     match value.as_bytes() {
         b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True" => Ok(true),
         b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False" => Ok(false),
-        _ => Err(Failure::new(Code::InvalidRequest, "x-minio-force-delete is true or false.")),
+        _ => Err(Failure::new(Code::InvalidRequest, "x-minio-force-delete must be true or false.")),
     }
 }
 
-/// What the document asks for.
+/// The parsed body of DeleteObjects.
 #[derive(Debug, PartialEq, Eq)]
 struct Deletions {
     quiet: bool,
@@ -187,7 +187,9 @@ impl Entry {
         check_key(key.as_bytes())?;
         let version = version.map(parse_name).transpose()?;
         if object.child("LastModifiedTime").is_some() || object.child("Size").is_some() {
-            return Err(Failure::not_implemented("A deletion on condition of time or size"));
+            return Err(Failure::not_implemented(
+                "A conditional delete by modification time or size",
+            ));
         }
         let condition = match object.child_text("ETag") {
             None => Condition::None,

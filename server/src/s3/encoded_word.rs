@@ -1,7 +1,7 @@
-//! Text beyond ASCII in headers that users write, as S3 carries it: by the encoded words of RFC 2047.
-//! What comes in such words is kept as the text that they stand for.
+//! Encodes and decodes non-ASCII text in user-supplied headers as RFC 2047 encoded words, as S3
+//! does. Values are stored decoded.
 //!
-//! Many clients refuse a header with other bytes than ASCII, and with it the whole answer.
+//! Many clients reject a whole response if a header contains non-ASCII bytes.
 
 use std::borrow::Cow;
 
@@ -18,8 +18,8 @@ pub(super) fn encode(value: &str) -> Cow<'_, str> {
     if value.chars().all(is_plain) { Cow::Borrowed(value) } else { Cow::Owned(words(value)) }
 }
 
-/// As [`encode`], of a value that others than its writer read, as a browser reads Content-Disposition: what
-/// surrounds the text beyond ASCII stays as it is.
+/// Like [`encode`], but leaves the surrounding ASCII text unchanged, for headers that third parties
+/// parse, such as Content-Disposition.
 pub(super) fn encode_within(value: &str) -> Cow<'_, str> {
     let is_other = |character: char| !is_plain(character);
     let (Some(start), Some(last)) = (value.find(is_other), value.rfind(is_other)) else {
@@ -44,8 +44,7 @@ fn words(text: &str) -> String {
     words.join(" ")
 }
 
-/// The text that a value stands for. What is no encoded word, or of a character set that is not known
-/// here, stays as it came.
+/// Decodes encoded words. Other text, and words in unknown character sets, stay unchanged.
 pub(super) fn decode(value: &str) -> Cow<'_, str> {
     let mut decoded = String::new();
     let mut rest = value;

@@ -1,7 +1,7 @@
-//! Encryption by the server in S3's words: what headers ask for, what answers tell, and the default of a bucket.
+//! Handles server-side encryption headers and a bucket's default encryption.
 //!
-//! Invariants: a header that asks for encryption is honoured or refused. A customer's key is taken over HTTPS only, and stands
-//! in no answer.
+//! Invariants: an encryption header is either honoured or rejected. An SSE-C key is accepted only
+//! over HTTPS and never appears in a response.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -21,7 +21,7 @@ use crate::object::{
     Store,
 };
 
-/// With this all other headers of a write or a read begin.
+/// The algorithm header, and the prefix of the other encryption headers of a read or write.
 pub(super) const ALGORITHM: &str = "x-amz-server-side-encryption";
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 const CONTEXT: &str = "x-amz-server-side-encryption-context";
@@ -40,7 +40,7 @@ const CUSTOMER_OF_SOURCE: [&str; 3] = [
 
 pub(super) const AES: &str = "AES256";
 pub(super) const KMS: &str = "aws:kms";
-/// May stand before the name of a master key, and does in answers.
+/// The prefix of a master key's name: optional in requests, always present in responses.
 pub(super) const KEY_ARN: &str = "arn:aws:kms:";
 /// In base64; it rests in the object's envelope.
 const CONTEXT_BYTES_MAX: usize = 512;
@@ -61,7 +61,7 @@ pub(super) fn is_spoken_of(headers: &HeaderMap) -> bool {
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// The store, for who writes an object or a part with these headers.
+    /// Returns a store handle that encrypts an object or part as these headers request.
     pub(super) fn store_to_write(&self, headers: &HeaderMap) -> Result<Store<M, R>, Failure> {
         if !is_spoken_of(headers) {
             return Ok(self.store().clone());
@@ -76,7 +76,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
     }
 
-    /// The store, for who reads an object with these headers.
+    /// Returns a store handle for reading an object with these encryption headers.
     pub(super) fn store_to_read(&self, headers: &HeaderMap) -> Result<Store<M, R>, Failure> {
         if !is_spoken_of(headers) {
             return Ok(self.store().clone());
@@ -88,7 +88,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(self.store().under(self.of_customer(headers, CUSTOMER)?))
     }
 
-    /// The store, for who reads the source of a copy with these headers.
+    /// Returns a store handle for reading a copy source with these encryption headers.
     pub(super) fn store_to_copy_from(&self, headers: &HeaderMap) -> Result<Store<M, R>, Failure> {
         Ok(self.store().under(self.of_customer(headers, CUSTOMER_OF_SOURCE)?))
     }
@@ -118,7 +118,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let key = BASE64.decode(key).ok().and_then(|key| key.try_into().ok()).map(CustomerKey);
         let key = key.ok_or_else(|| {
             let text = "The secret key was invalid for the specified algorithm.";
-            Failure::told(Code::InvalidArgument, text, "It has to be 32 bytes in base64.")
+            Failure::told(Code::InvalidArgument, text, "The key must be 32 bytes in base64.")
         })?;
         if BASE64.encode(Md5::digest(key.0)) != md5 {
             let text =
@@ -195,14 +195,14 @@ fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Failur
         (Ok(value), None) => Ok(value),
         _ => Err(Failure::new(
             Code::InvalidArgument,
-            format!("{name} has to be one value, of ASCII."),
+            format!("{name} must be a single ASCII value."),
         )),
     }
 }
 
 fn of_server(headers: &HeaderMap) -> Result<Option<Asked>, Failure> {
     if let Some(value) = one(headers, BUCKET_KEY)?.filter(|value| !is_flag(value)) {
-        return Err(Failure::argument(BUCKET_KEY, value, "It has to be true or false."));
+        return Err(Failure::argument(BUCKET_KEY, value, "The value must be true or false."));
     }
     match (one(headers, ALGORITHM)?, one(headers, KEY_ID)?, one(headers, CONTEXT)?) {
         (None, None, None) => Ok(None),
@@ -242,12 +242,13 @@ fn checked_context(text: &str) -> Result<String, Failure> {
         return Ok(text.to_owned());
     }
     let why = format!(
-        "The context has to be a JSON object of texts, in at most {CONTEXT_BYTES_MAX} bytes of base64."
+        "The encryption context must be a JSON object of strings, in at most \
+         {CONTEXT_BYTES_MAX} bytes of base64."
     );
     Err(Failure::argument(CONTEXT, text, why))
 }
 
-/// Tells how an object or upload is encrypted, to who asked with these headers.
+/// Adds the response headers that describe the encryption of an object or upload.
 pub(super) fn tell<M: Mailbox, R: Runtime>(
     answer: &mut Answer<M, R>,
     envelope: Option<&Envelope>,
@@ -302,7 +303,7 @@ fn parse_default(default: &Element, has_bucket_key: bool) -> Result<DefaultEncry
     let named = default.leaf("KMSMasterKeyID")?.unwrap_or_default().trim();
     let master_key = match default.leaf("SSEAlgorithm")?.map(str::trim) {
         Some(AES) if named.is_empty() => None,
-        Some(AES) => return Err(malformed("a KMSMasterKeyID goes with aws:kms only")),
+        Some(AES) => return Err(malformed("KMSMasterKeyID is valid only with aws:kms")),
         Some(KMS) => Some(named.to_owned()),
         _ => return Err(malformed("the SSEAlgorithm has to be AES256 or aws:kms")),
     };

@@ -1,9 +1,7 @@
-//! What a client is told when a request fails, and the one place where errors of the object layer
-//! become S3 codes.
+//! Defines S3 error responses. This is the only place that maps object layer errors to S3 codes.
 //!
-//! Where S3 has one text for a code, the document's Message is that text, since clients and suites
-//! compare it, and what exactly was wrong stands in Reason. [`details`] has the fields that S3's
-//! documents hold beside both.
+//! If S3 has a fixed text for a code, Message holds that text, because clients and test suites
+//! compare it, and Reason holds the specific cause. [`details`] adds S3's other fields.
 
 mod details;
 mod texts;
@@ -28,7 +26,7 @@ use crate::object::error::SourceError;
 use crate::object::{self};
 use crate::sign_in;
 
-/// A failed request as S3 tells it.
+/// The S3 error for a failed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Failure {
     pub(super) code: Code,
@@ -44,12 +42,13 @@ impl Failure {
         Self { code, message: message.into(), details: Vec::new(), headers: Vec::new() }
     }
 
-    /// Of a code whose one text says it all.
+    /// Creates an error with the code's fixed message.
     pub(super) fn of(code: Code) -> Self {
         Self::new(code, code.text().expect("S3 has one text for the code"))
     }
 
-    /// What clients show: S3's own text where it has one. Where the reason is given apart, that is the message.
+    /// The text that clients display: S3's fixed text if there is one, or the message if a separate
+    /// reason is set.
     pub(super) fn text(&self) -> &str {
         let of_code = self.code.text().filter(|_| self.detail("Reason").is_none());
         of_code.unwrap_or(&self.message)
@@ -67,7 +66,7 @@ impl Failure {
         self
     }
 
-    /// The document of the answer to who administers.
+    /// The JSON error document of the admin API.
     pub(super) fn json(&self, resource: &str, request_id: &str, host_id: &str) -> String {
         let document = serde_json::json!({
             "Code": self.code.name(),
@@ -224,7 +223,7 @@ impl From<identities::Error> for Failure {
             identities::Error::Failed(error) => error.into(),
             identities::Error::Aside(_) => {
                 tracing::error!("{error}");
-                let text = "The server cannot begin a thread; check its limits.";
+                let text = "The server cannot start a thread; check its resource limits.";
                 Self::new(Code::ServiceUnavailable, text)
             }
         }
@@ -307,10 +306,9 @@ impl From<object::Error> for Failure {
             E::NotUpgraded { .. } => with_text(Code::ServiceUnavailable),
             E::Transformed { .. } => with_text(Code::NotImplemented),
             E::Tier { tier, reason } => {
-                tracing::warn!(tier, reason, "a request has failed at a tier");
-                let text = format!(
-                    "Tier {tier} does not do what it is asked; the log of the server says why."
-                );
+                tracing::warn!(tier, reason, "request to a remote tier failed");
+                let text =
+                    format!("A request to tier {tier} failed; see the server log for the cause.");
                 Failure::new(Code::ServiceUnavailable, text)
             }
             E::Encryption(fault) => fault.clone().into(),
@@ -329,7 +327,10 @@ impl From<object::Error> for Failure {
             E::Full { .. } => with_text(Code::StorageFull),
             E::Unknown { is_full, .. } => Failure::new(
                 if *is_full { Code::StorageFull } else { Code::ServiceUnavailable },
-                format!("{} It may or may not have happened.", sentence(&error.to_string())),
+                format!(
+                    "{} The operation may or may not have taken effect.",
+                    sentence(&error.to_string())
+                ),
             ),
             E::Body(source) => source.clone().into(),
             E::Busy | E::BucketClosing | E::Moved => with_text(Code::SlowDown),
@@ -370,7 +371,7 @@ impl From<identity::Error> for Failure {
             identity::Error::Store(error) => error.into(),
             other => {
                 tracing::error!("{other}");
-                let text = "Who asks cannot be found out; the log of the server says why.";
+                let text = "The identity lookup failed; see the server log for the cause.";
                 Self::new(Code::InternalError, text)
             }
         }
@@ -385,8 +386,9 @@ impl From<sign_in::Error> for Failure {
                 Self::new(Code::InvalidParameterValue, sentence(&text))
             }
             sign_in::Error::Unanswered(reason) => {
-                tracing::error!(%reason, "nobody can sign in by an identity provider");
-                let text = "The identity provider does not answer as it should; the log says why.";
+                tracing::error!(%reason, "sign-in through an identity provider is unavailable");
+                let text = "The identity provider did not return a valid response; see the \
+                    server log for the cause.";
                 Self::new(Code::ServiceUnavailable, text)
             }
         }

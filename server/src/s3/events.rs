@@ -1,7 +1,7 @@
-//! Makes the events of requests: `rules` says which go to targets, `listening` answers those who wait for them.
+//! Generates event notifications and passes them to targets and listeners.
 //!
-//! A request learns its bucket's rules before it does anything, so announcing what it did neither waits nor fails. While
-//! no target is set and nobody listens, it reads nothing and allocates nothing for that.
+//! A request loads its bucket's rules before it acts, so publishing an event never waits or fails.
+//! Without targets and listeners, events cost no reads or allocations.
 
 mod configuration;
 mod listening;
@@ -31,7 +31,7 @@ use rules::Rules;
 /// By this receivers of MinIO's events know that a lifecycle rule was the cause.
 const AGENT_OF_EXPIRY: &str = "Internal: [ILM-Expiry]";
 
-/// What one core has for events.
+/// The event notification state of one core.
 pub(super) struct Events<R: Runtime> {
     pub(super) targets: Webhooks<R>,
     pub(super) listeners: Rc<Listeners>,
@@ -50,7 +50,7 @@ impl<R: Runtime> Events<R> {
     }
 }
 
-/// What a request keeps for its events.
+/// The sender and rules that a request keeps for publishing its events.
 #[derive(Default)]
 pub(super) struct Occasion {
     /// The id of the request, who sent it, and from where.
@@ -98,7 +98,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(())
     }
 
-    /// Of the object or bucket that the request names.
+    /// Publishes an event for the request's object or bucket.
     pub(super) fn announce(
         &self,
         request: &Request,
@@ -133,7 +133,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.announce_of((&request.occasion, &request.headers), what, version);
     }
 
-    /// Of a version that the request has not read. Where it cannot be read now, only its name is told.
+    /// Publishes an event for a version that the request has not read. If it is unreadable, the
+    /// event carries only its name.
     pub(super) async fn announce_unread(
         &self,
         request: &Request,
@@ -148,7 +149,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
     }
 
-    /// Its metadata is told unless the object was replaced at once.
+    /// Publishes a completed multipart upload, with its metadata unless the object was already
+    /// replaced.
     pub(super) async fn announce_completion(&self, request: &Request, written: &Written) {
         let kind = Kind::CompleteUpload;
         if self.is_wanted(&request.occasion, what(request, kind)) {
@@ -159,11 +161,15 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
     }
 
-    /// Of what a lifecycle rule has deleted.
+    /// Publishes a deletion by a lifecycle rule.
     pub async fn announce_expiry(&self, bucket: &str, deletion: &Deletion, deleted: Deleted) {
         let mut occasion = Occasion::default();
         if let Err(failure) = self.learn_rules(&mut occasion, bucket).await {
-            tracing::warn!(bucket, "no target is told of an expiry: {}", failure.message);
+            tracing::warn!(
+                bucket,
+                "lifecycle expiration event not sent to notification targets: {}",
+                failure.message
+            );
         }
         let what = (Kind::of_deletion(deletion, deleted), bucket, &deletion.key[..]);
         if self.is_wanted(&occasion, what) {

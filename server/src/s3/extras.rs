@@ -1,5 +1,5 @@
-//! What listings tell of an object's own headers and tags, where `metadata=true` asks for them. That is
-//! MinIO's extension, by which `mc find` selects; each object's are told to who may read them.
+//! Adds object metadata and tags to listings with `metadata=true`, a MinIO extension that `mc find`
+//! uses. They are included only for objects where the caller may read them.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ pub(super) struct Extras {
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// Of each object, with the version that the listing names, in order; none at all where nobody asked.
+    /// Returns the metadata and tags of each listed version, in order, or nothing if they were not
+    /// requested.
     pub(super) async fn extras<'a>(
         &self,
         request: &Request,

@@ -1,9 +1,9 @@
-//! Uploads by an HTML form: multipart/form-data as browsers send it. The fields come first, within
-//! limits, and then the file, whose bytes are passed on as they arrive.
+//! Parses the multipart/form-data body of a POST upload. The fields come first and are limited in
+//! size; the file is then streamed.
 //!
-//! A PUT has to know its size. A short form is taken whole; of a longer one the file must be the
-//! last field, so that its size follows from the length of the request. That nothing else stands
-//! behind it is verified at the end, before anything becomes visible.
+//! A write must know its size. A short form is buffered whole. In a longer form the file must be
+//! the last field, so that its size follows from the request length. This is verified at the end,
+//! before the object becomes visible.
 
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
@@ -34,7 +34,7 @@ const BOUNDARY_BYTES_MAX: usize = 70;
 /// Ends the headers of a field.
 const HEAD_END: &[u8] = b"\r\n\r\n";
 
-/// What stands before the bytes of the file.
+/// The fields that precede the file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Form {
     /// Names in lower case, in their order; no name occurs twice.
@@ -83,7 +83,7 @@ fn too_long() -> Failure {
     Failure::new(Code::FormTooLong, text)
 }
 
-/// Of a form without a field that it needs.
+/// The error for a missing required field.
 pub(super) fn lacks(field: &str) -> Failure {
     let text = format!(
         "Bucket POST must contain a field named '{field}'.  If it is specified, please check the order of the \
@@ -273,7 +273,8 @@ fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
 }
 
 impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
-    /// Learns the size: takes the rest of a short form. For those who may upload only.
+    /// Determines the file size, buffering the rest of a short form. Call it only after
+    /// authorization.
     pub(super) async fn begin<R: Runtime>(&mut self, watch: &Watch<R>) -> Result<(), Failure> {
         if self.rest <= WHOLE_BYTES_MAX {
             return self.take_whole(watch).await;
@@ -308,7 +309,7 @@ impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
         while let Some(bytes) = next(self.incoming, watch).await? {
             self.pending.extend_from_slice(&bytes);
             if self.pending.len() as u64 > WHOLE_BYTES_MAX {
-                return Err(malformed("The form is longer than it says."));
+                return Err(malformed("The form is longer than its declared length."));
             }
         }
         let delimiter = &self.closing[..self.delimiter_bytes];
@@ -348,7 +349,7 @@ impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
     }
 }
 
-/// The form ended in another way than its length promised.
+/// The form's end does not match its declared length.
 #[derive(Debug)]
 pub(super) struct Broken;
 

@@ -1,4 +1,4 @@
-//! Holds up requests of S3 on one core, for as long as an administrator wants it.
+//! Suspends S3 requests on one core while an administrator has frozen the service.
 
 use std::cell::RefCell;
 
@@ -28,7 +28,7 @@ impl Frost {
         }
     }
 
-    /// Returns when requests may go on, which is mostly at once.
+    /// Waits until the service is not frozen.
     pub(super) async fn passes(&self) {
         let thawed = self.0.borrow().as_ref().map(|frozen| frozen.thawed.clone());
         if let Some(thawed) = thawed {

@@ -1,5 +1,5 @@
-//! Virtual-host style: the bucket as the first labels of the host's name, before one of the
-//! domains that the operator gave.
+//! Extracts the bucket from a virtual-host style request: the host name labels that precede a
+//! configured domain.
 
 use http::HeaderMap;
 use http::header::HOST;
@@ -9,7 +9,7 @@ use http::header::HOST;
 pub struct Domains(Vec<String>);
 
 impl Domains {
-    /// Names separated by commas; `None` where one of them is no name of a host.
+    /// Parses comma-separated domains. Returns `None` if one is not a valid host name.
     pub fn parse(text: &str) -> Option<Self> {
         let names: Vec<String> = text
             .split(',')

@@ -1,4 +1,4 @@
-//! The body of a request as it comes from the connection: how much of it was read, by whomever.
+//! Wraps the raw request body and tracks how much of it has been read.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -44,8 +44,8 @@ impl<'a, B: Body> Incoming<'a, B> {
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
-    /// Takes the whole body, for whoever reads it afterwards, and tells its SHA-256 in hexadecimal;
-    /// `None` where it is too long for that.
+    /// Buffers the whole body for later reading and returns its SHA-256 in hexadecimal, or `None`
+    /// if it is too long.
     pub(super) async fn hold<R: Runtime>(
         &mut self,
         watch: &Watch<R>,
@@ -74,7 +74,7 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
         Ok(Some(hash))
     }
 
-    /// As [`Self::hold`], of a body that is too long for that.
+    /// Like [`Self::hold`], but buffers a longer body in a temporary file.
     pub(super) async fn spool<R: Runtime>(
         &mut self,
         (spool, client): (&Spool, ClientAddress),
@@ -102,12 +102,12 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
         Ok(hash)
     }
 
-    /// Whether nothing says how much is still to come.
+    /// Whether the remaining length is unknown.
     pub(super) fn is_open(&self) -> bool {
         self.body.size_hint().upper().is_none()
     }
 
-    /// Reads on to the end of a body that nobody wanted, if that is near: the connection goes on then.
+    /// Discards a short unread remainder so that the connection can be reused.
     pub(super) async fn drain<R: Runtime>(&mut self, watch: &Watch<R>) {
         if self.body.size_hint().lower() > DRAIN_BYTES_MAX as u64 {
             return;

@@ -1,4 +1,4 @@
-//! The lifecycle rules of a bucket, and what answers tell of when an object expires.
+//! Handles a bucket's lifecycle configuration and the expiration header of responses.
 
 pub(super) mod document;
 
@@ -79,7 +79,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 
-    /// In the answer to a read. A version that is named may not be current, and nothing is told of it.
+    /// Adds the expiration header to a read response, unless the request names a version, which may
+    /// be noncurrent.
     pub(super) async fn tell_expiry(
         &self,
         answer: &mut Answer<M, R>,
@@ -94,7 +95,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
     }
 
-    /// In the answer to a write.
+    /// Adds the expiration header to a write response.
     pub(super) async fn tell_written_expiry(
         &self,
         answer: &mut Answer<M, R>,

@@ -1,4 +1,4 @@
-//! ListObjects and its second version: the current objects of a bucket.
+//! Handles ListObjects and ListObjectsV2, which list a bucket's current objects.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -27,7 +27,7 @@ enum Form {
     V2,
 }
 
-/// What a listing asks for, as the client wrote it.
+/// The listing parameters as the client sent them.
 struct Page<'a> {
     form: Form,
     request: &'a Request,
@@ -37,7 +37,7 @@ struct Page<'a> {
     shown: Shown,
 }
 
-/// How names are written in an answer: as they are, or percent-encoded where the client asks so.
+/// Whether names in the response are percent-encoded.
 #[derive(Clone, Copy)]
 pub(super) struct Shown {
     url_encoded: bool,
@@ -88,7 +88,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-/// What a request holds while it builds a listing; nothing if it asks for none.
+/// The memory needed to build a listing, or zero for other requests.
 pub(super) fn memory_bytes(request: &Request) -> u64 {
     /// A typical record with its XML. A larger response is counted once it is built.
     const ENTRY_BYTES: u64 = 1 << 10;
@@ -283,7 +283,7 @@ impl Shown {
     }
 }
 
-/// How many entries a page may have: `name` says, up to `most`.
+/// Reads the page size from the parameter `name`, capped at `most`.
 pub(super) fn limit(request: &Request, name: &str, most: u32) -> Result<u32, Failure> {
     let Some(text) = request.target.query.filled(name) else { return Ok(most) };
     let limit = parse_decimal(text).filter(|&limit| limit <= i32::MAX as u64).ok_or_else(|| {

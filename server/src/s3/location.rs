@@ -1,5 +1,5 @@
-//! The whole address of an object, as its writer sees this server: what completed uploads and forms answer
-//! as Location.
+//! Builds an object's full URL as the client sees it, for the Location of completed multipart and
+//! POST uploads.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -9,12 +9,12 @@ use http::{HeaderMap, Uri};
 use super::Server;
 use super::target::encode_into;
 
-/// Where clients reach the server, if the operator says so; else a request tells.
+/// The configured public URL of the server. Without one, it is derived from each request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PublicUrl(Option<String>);
 
 impl PublicUrl {
-    /// `None` where the text is no address of a server.
+    /// Returns `None` if the text is not a valid server URL.
     pub fn parse(text: &str) -> Option<Self> {
         let url = text.trim().trim_end_matches('/');
         let uri: Uri = url.parse().ok()?;

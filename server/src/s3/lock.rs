@@ -1,5 +1,5 @@
-//! Object lock: of a bucket, and the retention and legal hold of its versions. Here it is decided who may ask for what.
-//! That a protected version stays is seen to where versions are removed, whoever asks.
+//! Handles and authorizes object lock requests: bucket configuration, retention and legal hold. The
+//! code that deletes versions enforces the lock for every caller.
 
 pub(super) mod words;
 
@@ -42,7 +42,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer::empty(StatusCode::OK))
     }
 
-    /// An archive need not say that a bucket with lock keeps versions.
+    /// Imports an object lock configuration. The archive need not enable versioning explicitly.
     pub(super) async fn import_lock(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
         let lock = words::parse_lock(document)?;
         if self.store().bucket(bucket).await?.versioning == Versioning::Unset {
@@ -130,7 +130,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer)
     }
 
-    /// What the headers of a write give its version. Where they ask for nothing, nothing is read.
+    /// Builds the record extension that a write's headers request. Reads nothing if they request
+    /// none.
     pub(super) async fn annex_asked(
         &self,
         bucket: &str,
@@ -149,7 +150,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(Annex { protection, ..Annex::default() })
     }
 
-    /// Whether a retention in governance mode gives way: the request says so, and its sender may.
+    /// Whether the request asks to bypass governance retention and the caller is allowed to.
     pub(super) async fn may_govern(
         &self,
         request: &Request,
@@ -163,7 +164,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             && Box::pin(self.check(asker, &need())).await.is_ok()
     }
 
-    /// Tells the reader of a version as much of its protection as it may know.
+    /// Adds the retention and legal hold headers that the caller may read.
     pub(super) async fn tell_protection(
         &self,
         answer: &mut Answer<M, R>,
@@ -189,11 +190,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
     }
 
-    /// A forced deletion would take all that is not protected, up to the first version that is; and it would empty
-    /// the targets of replication too.
+    /// Rejects force deletes in locked or replicated buckets. One would delete everything up to the
+    /// first locked version, and would empty the replication targets too.
     pub(super) async fn refuse_force(&self, bucket: &str, code: Code) -> Result<(), Failure> {
-        let text = "Nothing is deleted by force in a bucket with object lock; delete its versions by their ids.";
-        let replicated = "Nothing is deleted by force in a bucket that is replicated; remove its replication rules first.";
+        let text = "Force delete is not allowed in a bucket with object lock; delete each \
+            version by its ID.";
+        let replicated = "Force delete is not allowed in a replicated bucket; remove its \
+            replication rules first.";
         let bucket = self.store().bucket(bucket).await?;
         match (bucket.lock, bucket.replication) {
             (Some(_), _) => Err(Failure::new(code, text)),

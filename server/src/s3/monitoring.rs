@@ -1,5 +1,5 @@
-//! What monitoring asks, below the reserved name `minio`: health, which is anybody's, and metrics, which
-//! are anybody's where the operator says so and otherwise need a token.
+//! Serves health and metrics under the reserved name `minio`. Health is public. Metrics require a
+//! token unless the operator makes them public.
 
 mod version_3;
 
@@ -14,7 +14,7 @@ use super::error::Failure;
 use super::{HEALTH_BUCKET, Server};
 use version_3::Groups;
 
-/// What a health question asks.
+/// The kind of health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     /// The process serves.
@@ -29,7 +29,7 @@ pub enum Health {
     ClusterRead,
 }
 
-/// The answer to a health question.
+/// The result of a health check.
 #[derive(Clone, Debug, Default)]
 pub struct HealthAnswer {
     pub is_good: bool,
@@ -46,7 +46,7 @@ pub enum MetricsPage {
     Resource,
 }
 
-/// What monitoring asks.
+/// A health or metrics request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Question<'a> {
     Health(Health),

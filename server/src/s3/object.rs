@@ -105,7 +105,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             if request.parameter("versionId").is_some()
                 || is_of_one.iter().any(|name| request.headers.contains_key(*name))
             {
-                let text = "x-minio-force-delete removes every version: it goes with no versionId and no condition.";
+                let text = "x-minio-force-delete removes every version and cannot be combined \
+                    with a versionId or a condition.";
                 return Err(Failure::new(Code::InvalidRequest, text));
             }
             self.refuse_force(request.bucket(), Code::InvalidArgument).await?;

@@ -1,5 +1,5 @@
-//! Which operation a request asks for. What is not listed here is not implemented, and said so:
-//! a parameter or header that would change what an operation means is never passed over.
+//! Identifies the S3 operation of a request. Unlisted operations are reported as not implemented. A
+//! parameter or header that would change an operation's meaning is never ignored.
 
 mod refused;
 
@@ -82,7 +82,7 @@ pub(super) enum Operation {
     DeleteUnset(Unset),
 }
 
-/// Configuration that clients ask for by habit.
+/// Configuration that clients routinely query and that is never set here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unset {
     Accelerate,
@@ -156,7 +156,7 @@ const SUBRESOURCES: [&str; 37] = [
 /// Makes a PUT a copy.
 const COPY_SOURCE: &str = "x-amz-copy-source";
 
-/// The name of an upload by a form, which is told by its fields.
+/// The API name of a POST upload.
 pub(super) const FORM: &str = "PostPolicyBucket";
 
 impl Operation {

@@ -1,6 +1,6 @@
-//! Browsers on pages of other origins: which may ask, and what they are told. A bucket's own rules
-//! (`cors`) count where it has some, else those that the operator set for the server. No answer
-//! depends on cookies, so an origin that is let in learns nothing that a signature does not give it.
+//! Handles CORS preflight requests and response headers. A bucket's CORS rules apply if it has any,
+//! otherwise the server's allowed origins. No response depends on cookies, so an allowed origin
+//! gains no access beyond its signature.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -23,7 +23,7 @@ use crate::object::Error;
 /// How long a browser may remember what it was told, in seconds.
 const MAX_AGE: &str = "600";
 
-/// The origins that may ask: patterns in which one star stands for anything.
+/// The allowed origins, as patterns with at most one `*` wildcard.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Origins(Vec<String>);
 
@@ -45,7 +45,7 @@ impl Origins {
     }
 }
 
-/// A page of another origin that asks.
+/// A cross-origin request.
 pub(super) struct Page {
     origin: String,
     /// The one that it asks for; a preflight may name none.
@@ -57,7 +57,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// `None` where the request is of no page, or of one of the server's own origin.
+    /// Returns `None` unless the request is cross-origin.
     pub(super) fn of(
         method: &Method,
         uri: &Uri,
@@ -90,7 +90,7 @@ impl Page {
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// A browser's question before a request; it is not signed.
+    /// Handles a CORS preflight request, which is unsigned.
     pub(super) async fn preflight(&self, page: Option<&Page>) -> Result<Answer<M, R>, Failure> {
         let page = page.ok_or_else(|| {
             let text = "Insufficient information. Origin request header needed.";
@@ -116,7 +116,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             None => self.inner.origins.borrow().allow(wish.origin),
         };
         if !is_allowed {
-            let text = "This origin may not ask for that method with those headers.";
+            let text =
+                "The CORS rules do not allow this combination of origin, method and headers.";
             return Err(Failure::new(Code::AccessForbidden, text).with("Method", wish.method));
         }
         // What the page may do is told by `open_to_page`, as for every answer.
@@ -137,7 +138,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             Ok(None) => {}
             // Nothing is opened by rules that nobody could read.
-            Err(failure) => tracing::debug!(message = %failure.message, "no CORS rules were read"),
+            Err(failure) => {
+                tracing::debug!(message = %failure.message, "the bucket's CORS rules could not be read")
+            }
         }
     }
 

@@ -1,5 +1,5 @@
-//! Uploads by an HTML form, as one request on a bucket: the form's policy and its signature are the
-//! authorization, its fields the headers of a PUT.
+//! Handles POST uploads from HTML forms. The signed POST policy authorizes the upload, and the form
+//! fields act as the headers of a PUT.
 
 use basalt_engine::seam::Runtime;
 use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
@@ -52,11 +52,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     ) -> Result<Answer<M, R>, Failure> {
         let flight = body.flight;
         let (Some(bucket), None) = (&target.bucket, &target.key) else {
-            let text = "A form is sent to a bucket.";
+            let text = "A POST upload must be sent to a bucket.";
             return Err(Failure::new(Code::MethodNotAllowed, text));
         };
         if target.query.iter().next().is_some() {
-            let text = "A form is sent to a bucket without parameters.";
+            let text = "A POST upload must be sent to a bucket, without query parameters.";
             return Err(Failure::new(Code::MethodNotAllowed, text));
         }
         check_bucket_name(bucket)?;
@@ -187,7 +187,7 @@ fn key_of(form: &Form) -> Result<String, Failure> {
 /// What the policy is asked about: the fields, with the bucket and key that will be written.
 fn fields_as_used(form: &Form, bucket: &str, key: &str) -> Result<Vec<(String, String)>, Failure> {
     if form.get("bucket").is_some_and(|stated| stated != bucket) {
-        let text = "The form names another bucket than it is sent to.";
+        let text = "The bucket field of the form does not match the bucket in the URL.";
         return Err(Failure::new(Code::AccessDenied, text));
     }
     let others = form.fields.iter().filter(|(name, _)| name != "bucket" && name != "key").cloned();

@@ -1,5 +1,5 @@
-//! The policy of a form upload: what its signer allows the form to say. Everything that the form
-//! says must be allowed by a condition, and every condition must hold.
+//! Parses and enforces the policy of a POST upload. Every form field must be covered by a
+//! condition, and every condition must hold.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -161,7 +161,7 @@ impl PostPolicy {
     pub(super) fn check_length(&self, size: u64) -> Result<(), Failure> {
         let Some((least, most)) = self.length else { return Ok(()) };
         if size < least {
-            let text = format!("The file has {size} bytes; the policy asks for {least}.");
+            let text = format!("The file has {size} bytes; the policy requires at least {least}.");
             return Err(Failure::new(Code::EntityTooSmall, text)
                 .with("ProposedSize", size.to_string())
                 .with("MinSizeAllowed", least.to_string()));

@@ -1,4 +1,4 @@
-//! GetObject, HeadObject and GetObjectAttributes: what of an object is sent, and what is told of it.
+//! Handles GetObject, HeadObject and GetObjectAttributes.
 
 mod veeam;
 
@@ -35,7 +35,7 @@ const OVERRIDES: [(&str, &str); 6] = [
 const USUAL_HEADERS: usize = 10;
 /// Parts that GetObjectAttributes tells of at once.
 const PARTS_MAX: u32 = 1000;
-/// So often an object may be overwritten while its first bytes are looked for.
+/// How many concurrent overwrites a read tolerates while it fetches its first bytes.
 pub(super) const EXCHANGES_MAX: u32 = 8;
 
 /// What a GET or HEAD sends of an object.
@@ -116,8 +116,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
     }
 
-    /// Whether there is another object by now than the one of `info`, or none, or the same was described anew. The
-    /// bytes of an object may go soon after that; what is there now is to be answered.
+    /// Whether the object in `info` has since been replaced, deleted or given a new record. Its
+    /// data may be freed soon afterwards, so the read must use the current state.
     pub(super) async fn is_exchanged(
         &self,
         bucket: &str,
@@ -448,7 +448,7 @@ impl<'a> Asked<'a> {
         for (parameter, name) in OVERRIDES {
             let Some(value) = self.request.target.query.filled(parameter) else { continue };
             let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| {
-                let text = format!("The value of {parameter} is no valid header.");
+                let text = format!("The value of {parameter} is not a valid header value.");
                 Failure::argument(parameter, value, text)
             })?;
             answer.headers_mut().insert(HeaderName::from_static(name), value);

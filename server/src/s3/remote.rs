@@ -1,7 +1,7 @@
-//! One request to the bucket of a target or a tier: signed, sent, retried, and its answer told apart into success and
-//! trouble. Redirects are not followed, because a signature is valid for one host.
+//! Signs, sends and retries requests to a replication target or tier, and classifies the responses.
+//! Redirects are not followed, because a signature is valid for one host.
 //!
-//! Invariant: a request whose body stands still ends, however long that body is.
+//! Invariant: a request whose body stalls times out, whatever the body's length.
 
 mod addressing;
 
@@ -77,14 +77,14 @@ impl Call {
     }
 
     pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), Trouble> {
-        let unfit = || Trouble::own(format!("no header can say what {name} is"));
+        let unfit = || Trouble::own(format!("{name} cannot be sent as an HTTP header"));
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| unfit())?;
         self.headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| unfit())?);
         Ok(())
     }
 }
 
-/// Why something has not arrived.
+/// The reason why a remote request failed.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Trouble {
     /// Of the target's answer, if there was one.
@@ -98,7 +98,7 @@ pub(super) struct Trouble {
 }
 
 impl Trouble {
-    /// One that is not the target's.
+    /// Creates an error that does not indicate an unavailable target.
     pub(super) fn own(reason: impl fmt::Display) -> Self {
         Self { reason: reason.to_string(), ..Self::default() }
     }
@@ -121,7 +121,8 @@ impl Trouble {
         };
         let (status, code) = (answer.status, text("Code"));
         let is_down = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
-        let reason = format!("it answers {} {code} {}", status.as_u16(), text("Message"));
+        let reason =
+            format!("the remote server returned {} {code} {}", status.as_u16(), text("Message"));
         let header =
             answer.headers.get("x-amz-bucket-region").and_then(|value| value.to_str().ok());
         let region =
@@ -209,9 +210,10 @@ impl<M: Mailbox, R: Runtime> Remote<'_, M, R> {
             (Route { scope: outgoing::Scope::Any, is_idempotent }, errand.answer_bytes_max);
         match select(self.server.inner.errands.send(errand, route), pin!(stall)).await {
             Either::Left((answer, _)) => within_limit(answer?, bytes_max),
-            Either::Right(_) => {
-                Err(Fault::new(Cause::Final, "it takes no more of a body, or does not answer"))
-            }
+            Either::Right(_) => Err(Fault::new(
+                Cause::Final,
+                "the remote server stopped reading the request body, or did not respond",
+            )),
         }
     }
 

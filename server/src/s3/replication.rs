@@ -1,7 +1,6 @@
-//! Replication of buckets, as far as S3 is spoken for it: the rules of a bucket here and in `document`, its `targets`,
-//! what other stores send (`receiving`), and what is sent to them (`sender`, `sending`, `figures`).
+//! The S3 side of bucket replication: rules, remote targets, and sending and receiving replicas.
 //!
-//! Invariant: rules name no target but those that were set for their bucket.
+//! Invariant: rules refer only to targets configured for their bucket.
 
 mod document;
 mod figures;
@@ -63,7 +62,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer::empty(StatusCode::OK))
     }
 
-    /// The targets go with the rules.
+    /// Deletes the replication rules and their targets.
     pub(super) async fn delete_replication(
         &self,
         request: &Request,

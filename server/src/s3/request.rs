@@ -145,13 +145,13 @@ fn states_checksum(parameter: &str) -> bool {
 fn merge(headers: &mut HeaderMap, hoisted: Vec<(String, String)>) -> Result<(), Failure> {
     for (name, value) in hoisted {
         let invalid = || {
-            let text = format!("The parameter {name} is no valid header.");
+            let text = format!("The parameter {name} is not a valid header.");
             Failure::argument(&name, &value, text)
         };
         let header: HeaderName = name.parse().map_err(|_| invalid())?;
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
         if headers.get(&header).is_some_and(|there| *there != value) {
-            let text = format!("{name} is given as parameter and as header, and differs.");
+            let text = format!("{name} has different values as a query parameter and as a header.");
             return Err(Failure::argument(
                 &name,
                 &*String::from_utf8_lossy(value.as_bytes()),
@@ -191,8 +191,9 @@ pub(super) fn check_bucket_name(name: &str) -> Result<(), Failure> {
     }
     Err(Failure::new(
         Code::InvalidBucketName,
-        "The bucket name is not valid: 3 to 63 of a-z, 0-9, '-' and '.', beginning and ending \
-         with a letter or digit, no address, no reserved name.",
+        "The bucket name is not valid: use 3 to 63 characters from a-z, 0-9, '-' and '.', \
+         beginning and ending with a letter or digit. IP addresses and reserved names are not \
+         allowed.",
     ))
 }
 

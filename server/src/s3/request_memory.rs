@@ -63,7 +63,7 @@ impl Client {
     }
 }
 
-/// What the current request of a connection holds.
+/// The memory held by a connection's current request.
 pub(super) struct Account {
     pools: RequestMemory,
     client: Cell<Client>,

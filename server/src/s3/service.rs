@@ -1,5 +1,5 @@
-//! One request from head to answer. Whatever happens, there is an answer: an error becomes its XML
-//! document, a panic becomes InternalError and a line in the log.
+//! Takes one request from its head to its response. There is always a response: an error becomes an
+//! XML document, and a panic is logged and becomes InternalError.
 
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
@@ -83,7 +83,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         };
         let outcome = outcome.unwrap_or_else(|_| {
             tracing::error!(%method, path = uri.path(), request_id, "a request panicked");
-            Err(Failure::new(Code::InternalError, "The request failed by a fault of the server."))
+            Err(Failure::new(
+                Code::InternalError,
+                "The request failed because of an internal server error.",
+            ))
         });
         let outcome = hold_response(outcome, watch, &method);
         // Who uploads from a pipe may have nothing to send for long, and is not kept waiting for a refusal.
@@ -141,7 +144,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         answer
     }
 
-    /// The answer to whoever came when there were too many connections already.
+    /// The response for a client that exceeds the connection limit.
     pub(super) fn turned_away(&self, head: &Parts, peer: IpAddr) -> Answer<M, R> {
         let request_id = format!("{:016X}", self.inner.runtime.random_u64());
         let text = "Too many connections are open; use fewer, or try again later.";

@@ -1,8 +1,8 @@
-//! Signature version 2: what is signed, and with which key. Decides nothing; `auth` does.
+//! Computes and compares version 2 signatures. It makes no access decisions.
 //!
-//! A signature covers the verb, the MD5 and the type of the body, a date, the path as it was sent, all
-//! headers that begin with `x-amz-`, and the parameters that choose what is done and how it is answered.
-//! It covers neither the host nor the other parameters, as the prefix of a listing.
+//! A signature covers the method, Content-MD5, Content-Type, a date, the raw path, all `x-amz-`
+//! headers, and the subresource and response override parameters. It does not cover the host or
+//! other parameters, such as a listing's prefix.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ const LEFT_OUT: [&str; 10] = [
     "retention",
 ];
 
-/// What of a request a signature covers.
+/// The parts of a request that the signature covers.
 pub(super) struct Signed<'a> {
     pub(super) method: &'a str,
     /// The header Date, or a link's Expires; empty where a header `x-amz-date` stands for it.
@@ -40,8 +40,7 @@ pub(super) struct Signed<'a> {
 }
 
 impl Signed<'_> {
-    /// Whether `signature`, in base64, is that of this request, in time that does not depend on how much
-    /// of it is.
+    /// Checks the base64 `signature` of this request in constant time.
     pub(super) fn verifies(&self, secret: &str, signature: &str) -> bool {
         self.verifies_without(None, secret, signature)
     }
@@ -59,7 +58,7 @@ impl Signed<'_> {
         is_of("") || (lacks_slash && is_of("/"))
     }
 
-    /// `end` is put behind the path.
+    /// Builds the string to sign, with `end` appended to the path.
     pub(super) fn string_to_sign(&self, end: &str) -> Vec<u8> {
         self.text(end, None)
     }
@@ -125,7 +124,7 @@ fn canonical_resource(target: &Target, end: &str, without: Option<&str>, out: &m
     }
 }
 
-/// Whether `signature`, in base64, is that of `text`, in time that does not depend on how much of it is.
+/// Checks the base64 `signature` of `text` in constant time.
 pub(super) fn verifies(secret: &str, text: &[u8], signature: &str) -> bool {
     let Ok(signature) = BASE64.decode(signature) else { return false };
     mac(secret, text).verify_slice(&signature).is_ok()

@@ -1,8 +1,8 @@
-//! Signature version 4: what is hashed, and with which key. Decides nothing; `auth` does.
+//! Computes and compares version 4 signatures. It makes no access decisions.
 //!
-//! The canonical request is built from the raw request target. Each percent-encoded byte is taken
-//! for itself and written in S3's own form, so that `%2F` and `/` stay two things, and dot segments
-//! and repeated slashes stay what they are.
+//! The canonical request is built from the raw request target. Each percent-encoded byte is
+//! normalized separately to S3's form, so `%2F` and `/` remain distinct, and dot segments and
+//! repeated slashes are preserved.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::identity::Secret;
 
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 pub(super) const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
-/// A header that has one value, and that a server in front may answer and take away.
+/// A header with one possible value, which a proxy may handle and remove.
 pub(super) const EXPECT: &str = "expect";
 /// Most strings to sign are shorter.
 const TO_SIGN_BYTES: usize = 320;
@@ -63,7 +63,7 @@ impl SigningKey {
         Self(mac(&key))
     }
 
-    /// Whether `signature` is that of `text`, in time that does not depend on the answer.
+    /// Checks the `signature` of `text` in constant time.
     pub(super) fn verifies(&self, text: &str, signature: &[u8; 32]) -> bool {
         self.0.clone().chain_update(text).verify_slice(signature).is_ok()
     }
@@ -77,8 +77,8 @@ fn mac(key: &[u8]) -> Hmac<Sha256> {
     Hmac::new_from_slice(key).expect("a key of any length")
 }
 
-/// Keys that verified a request, since deriving one costs four more signatures. By access key, day
-/// and region: a key of one user must never be found for another, nor for an earlier secret.
+/// Caches signing keys that verified a request, because deriving one costs four HMACs. Entries are
+/// keyed by access key, day and region, and must never match another user or a previous secret.
 #[derive(Default)]
 pub(super) struct SigningKeys {
     keys: RefCell<BTreeMap<String, (Secret, SigningKey)>>,
@@ -109,7 +109,7 @@ impl SigningKeys {
     }
 }
 
-/// What of a request a signature covers.
+/// The parts of a request that the signature covers.
 pub(super) struct Signed<'a> {
     pub(super) method: &'a str,
     pub(super) raw_path: &'a str,

@@ -1,8 +1,9 @@
-//! Replication of sites. Each site keeps a `ledger` of its `identities` and `buckets`; its `keeper` notes there what was
-//! done here, and takes what the ledgers of the others say beyond that (`exchange`). Versions travel by the rules that it
-//! gives to buckets. Operators change the `membership`, and ask for the `status`.
+//! Site replication. Each site records its identities and buckets in its site metadata. The site
+//! sync task records local changes there and applies changes from the other sites' metadata. Object
+//! versions are copied by bucket replication rules that the task maintains.
 //!
-//! Invariant: no site writes an identity or a setting at another; each takes them for itself.
+//! Invariant: no site writes an identity or setting on another site. Each site pulls and applies
+//! changes itself.
 
 mod buckets;
 mod exchange;
@@ -27,7 +28,7 @@ use crate::admin::asking::Asking;
 use crate::admin::sites::{self, Call};
 use crate::identity::{Kept, Membership, Site, Unchanged};
 
-/// This site and the others, as they were read.
+/// A snapshot of this site's membership and its peer sites.
 struct League<'a, M: Mailbox, R: Runtime> {
     server: &'a Server<M, R>,
     own: Membership,

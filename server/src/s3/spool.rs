@@ -1,9 +1,11 @@
-//! Where a long body waits until its signature can be verified, or a form until all of it has arrived: in a temporary file without a name. The store knows
-//! nothing of it, and it is gone with its request or with the process.
+//! Buffers request bodies in unnamed temporary files: a long body until its signature can be
+//! verified, or a POST upload until it has fully arrived. The file is outside the store and
+//! disappears with its request or the process.
 //!
-//! Invariants: whoever sends it may be anybody, so the bodies that wait on a node are bounded in number and in bytes,
-//! and take at most half of what their file system would have free without them. Room is taken for bytes that came, not
-//! for a length that was stated. No core waits for the file system.
+//! Invariants: senders may be unauthenticated, so each node limits the number and total size of
+//! spooled bodies. They use at most half of the space that would otherwise be free on the file
+//! system. Space is reserved for bytes received, not for the declared length. No core blocks on the
+//! file system.
 
 use std::fs::File;
 use std::io;
@@ -20,7 +22,7 @@ use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use super::error::{Code, Failure};
 use crate::client_address::ClientAddress;
 
-/// What is written or read at a time, and so what a body has in memory.
+/// The size of each read or write, and therefore a body's memory use.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
 const BODIES_MAX: usize = 64;
 const BODIES_PER_CLIENT_MAX: usize = 48;
@@ -29,7 +31,7 @@ const BYTES_MAX: u64 = 16 << 30;
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
-/// That of a node. Clones share it.
+/// A node's spool. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Spool(Arc<Shared>);
 
@@ -96,8 +98,9 @@ impl Spool {
         if error.kind() != io::ErrorKind::QuotaExceeded {
             self.complain(error);
         }
-        let text = "A body without the header x-amz-content-sha256, or a form when memory is short, has to wait in a \
-                    temporary file, and there is no room for that now. Try again later.";
+        let text = "No temporary space is available to buffer the request body. Bodies without \
+            the header x-amz-content-sha256 need it, and so do POST uploads when memory \
+            is low. Try again later.";
         Failure::new(Code::SlowDown, text)
     }
 
@@ -111,7 +114,8 @@ impl Spool {
             directory = %self.0.directory.display(),
             %error,
             times,
-            "a form or an upload without x-amz-content-sha256 cannot wait in a temporary file: set TMPDIR to another directory"
+            "cannot buffer a POST upload or an upload without x-amz-content-sha256 in a \
+             temporary file: set TMPDIR to another directory"
         );
     }
 }
@@ -122,7 +126,7 @@ fn take(taken: &AtomicU64, more: u64, limit: u64) -> io::Result<()> {
     added.map(drop).map_err(|_| io::ErrorKind::QuotaExceeded.into())
 }
 
-/// What one body has taken; given back when dropped.
+/// The space reserved by one body, released on drop.
 struct Room {
     spool: Spool,
     client: ClientAddress,
@@ -138,7 +142,8 @@ impl Drop for Room {
     }
 }
 
-/// All that is done with it may block, dropping included. The file goes before its room does.
+/// A temporary file. Every operation may block, including drop. The file is closed before its
+/// reservation is released.
 struct Kept {
     file: File,
     room: Room,
@@ -167,7 +172,7 @@ impl Kept {
     }
 }
 
-/// One body that waits.
+/// One spooled body.
 pub(super) struct Spooled<R: Runtime> {
     runtime: R,
     spool: Spool,
@@ -181,7 +186,7 @@ impl<R: Runtime> Spooled<R> {
         appended.map_err(|error| self.spool.refusal(&error))
     }
 
-    /// The body once more. It ends where it cannot be read, and then has not the hash that was signed.
+    /// Reads the body back. A read error ends the stream early, so the signed hash does not match.
     pub(super) fn replay(self) -> LocalBoxStream<'static, Bytes> {
         let next = |(mut spooled, at): (Self, u64)| async move {
             let read = spooled.aside(move |kept| kept.read(at)).await;

@@ -124,12 +124,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-/// The setting of a bucket with these tags.
+/// Encodes tags as the stored bucket setting.
 pub(super) fn kept_of_bucket(tags: &Tags) -> Option<Bytes> {
     (!tags.is_empty()).then(|| Bytes::from(document(tags)))
 }
 
-/// What x-amz-tagging gives an object: pairs as in a query, a pair without a value has an empty one.
+/// Parses x-amz-tagging, which uses query string syntax. A missing value is empty.
 pub(super) fn of_headers(headers: &HeaderMap) -> Result<Tags, Failure> {
     let Some(value) = headers.get("x-amz-tagging") else { return Ok(Tags::new()) };
     let invalid = || {
@@ -243,12 +243,12 @@ fn check(tags: &Tags) -> Result<(), Failure> {
             return Err(wrong(
                 VALUE,
                 (key, value),
-                "A tag's value must have up to 256 characters.",
+                "A tag's value may have at most 256 characters.",
             ));
         }
         for (what, text) in [(KEY, key), (VALUE, value)] {
             if !text.chars().all(is_allowed) {
-                let why = "A tag may hold letters, digits, blanks and + - = . _ : / @ only.";
+                let why = "A tag may contain only letters, digits, spaces and + - = . _ : / @.";
                 return Err(wrong(what, (key, value), why));
             }
         }

@@ -1,8 +1,8 @@
-//! What a core counts of its requests, for the metrics.
+//! Counts each core's requests for the metrics.
 //!
-//! The counters are the core's own: plain numbers that nobody else reads or writes, so counting a
-//! request costs no synchronisation. Who wants them all asks every core for its [`Counts`] and adds
-//! them up. They begin at zero with the process, as counters of Prometheus may.
+//! The counters are plain integers private to a core, so counting needs no synchronization. Totals
+//! are the sum of every core's [`Counts`]. They restart at zero with the process, which Prometheus
+//! allows.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,12 +16,13 @@ use super::throttle::Ticket;
 use super::traced::Traced;
 use crate::webhook::Sent;
 
-/// Upper ends of the classes of times to the first byte, in milliseconds; one more class has none.
+/// Upper bounds of the time-to-first-byte histogram buckets, in milliseconds. A final bucket is
+/// unbounded.
 pub const FIRST_BYTE_MS: [u64; 8] = [50, 100, 250, 500, 1000, 2500, 5000, 10_000];
 /// Buckets that one core counts by name. The names come from clients, so their number is bounded.
 const BUCKETS_MAX: usize = 1024;
 
-/// Why a request was refused before it was known what it asks for.
+/// The reason why a request was rejected before its operation was identified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
     Auth,
@@ -45,7 +46,7 @@ impl Rejection {
     }
 }
 
-/// What was counted; of one core, or of several that were added up.
+/// The counter values of one core, or the sum of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// By MinIO's name of the operation.
@@ -183,8 +184,8 @@ pub(super) struct Tally {
     sent_bytes: Cell<u64>,
 }
 
-/// Found by name when a request comes, and by place when it ends: only the first request in a bucket
-/// takes its name along.
+/// Per-bucket counters, found by name when a request starts and by index when it ends. Only a
+/// bucket's first request copies the name.
 #[derive(Default)]
 struct Buckets {
     places: BTreeMap<String, usize>,
@@ -252,8 +253,8 @@ enum Bucket {
     None,
 }
 
-/// One request while it is served, until the last byte of its answer is handed over. One that is
-/// dropped without an answer was given up by its client.
+/// Tracks a request until the last byte of its response is handed over. If dropped without a
+/// response, it counts as canceled by the client.
 pub(super) struct Flight {
     tally: Rc<Tally>,
     /// What it asks for, once that is known.
@@ -283,7 +284,7 @@ impl Flight {
         self.traced.as_deref()
     }
 
-    /// It is known what the request asks for.
+    /// Records the request's operation.
     pub(super) fn asks(&self, api: &'static str, bucket: Option<&str>) {
         let bucket = bucket.map_or(Bucket::None, |name| self.tally.buckets.borrow().find(name));
         if let Bucket::Counted(place) = bucket {
@@ -299,12 +300,13 @@ impl Flight {
         self.ticket.set(Some(ticket));
     }
 
-    /// Nothing is done for it any more, however long its client takes to send the rest.
+    /// Releases the throttle permit. No more work is done for the request, however long the client
+    /// keeps sending.
     pub(super) fn gives_up_ticket(&self) {
         self.ticket.set(None);
     }
 
-    /// It is refused, or failed.
+    /// Records that the request was rejected or failed.
     pub(super) fn fails(&self, code: Code) {
         if self.asked.borrow().is_none() {
             let mut rejected = self.tally.rejected.get();

@@ -1,9 +1,9 @@
-//! A tarball that is put to be unpacked: each file in it becomes an object, as S3's Snowball devices and
-//! MinIO do it for clients with many small files.
+//! Extracts an uploaded tarball into one object per file, as S3 Snowball and MinIO do for clients
+//! with many small files.
 //!
-//! Each object is decided about, written and acknowledged as by a PUT of its own. The tarball itself is kept
-//! nowhere: it goes through in bounded memory, and what its request states of it is verified at its end.
-//! Objects that were written before something failed stay.
+//! Each object is authorized, written and acknowledged like a separate PUT. The tarball is streamed
+//! in bounded memory and is not stored; its checksums are verified at the end. Objects written
+//! before a failure remain.
 
 mod entries;
 #[cfg(test)]
@@ -47,7 +47,7 @@ const SMALL_BYTES_MAX: u64 = 128 << 10;
 /// Small files that are being written, and the entry that is being read.
 const ENTRIES_BYTES: u64 = (writers::AT_ONCE_MAX as u64 + 2) * SMALL_BYTES_MAX;
 
-/// What holds for every object of a tarball.
+/// The settings shared by all objects of a tarball.
 struct Plan<'a> {
     request: &'a Request,
     bucket: &'a str,
@@ -62,7 +62,7 @@ struct Plan<'a> {
     annex: Result<Annex, Failure>,
 }
 
-/// Whether a PUT with these headers is of a tarball that is to be unpacked.
+/// Whether a PUT with these headers requests tarball extraction.
 pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
     ASKING.iter().any(|name| is_true(headers, name))
 }
@@ -213,9 +213,7 @@ impl<'a> Plan<'a> {
     fn of(request: &'a Request, annex: Result<Annex, Failure>) -> Result<Self, Failure> {
         let headers = &request.headers;
         if attributes::write_condition(headers)? != Condition::None {
-            return Err(Failure::not_implemented(
-                "A condition on a tarball that is to be unpacked",
-            ));
+            return Err(Failure::not_implemented("A conditional write with tarball extraction"));
         }
         let option = |name: &str| {
             let mut named = OPTIONS.iter().map(|beginning| format!("{beginning}{name}"));
@@ -227,7 +225,7 @@ impl<'a> Plan<'a> {
             Some(name) => {
                 let value = String::from_utf8_lossy(headers[&name].as_bytes());
                 let path = inner_path(&value).ok_or_else(|| {
-                    Failure::argument(&name, &*value, "The prefix leads out of the bucket.")
+                    Failure::argument(&name, &*value, "The prefix points outside the bucket.")
                 })?;
                 if path.is_empty() { path } else { path + "/" }
             }
@@ -264,7 +262,7 @@ impl<'a> Plan<'a> {
             Failure::new(Code::InvalidRequest, "The tarball has a name that is not UTF-8.")
         })?;
         let path = inner_path(name).ok_or_else(|| {
-            let text = format!("The tarball has '{name}', which leads out of it.");
+            let text = format!("The tarball entry '{name}' points outside the tarball.");
             Failure::new(Code::InvalidRequest, text)
         })?;
         if path.is_empty() {
@@ -281,15 +279,17 @@ impl<'a> Plan<'a> {
         let own = &entry.records.headers;
         refuse_headers(own)?;
         if Asked::of(own)? != Asked::default() {
-            return Err(Failure::not_implemented("A tarball's entry with a protection of its own"));
+            return Err(Failure::not_implemented(
+                "A tarball entry with its own retention or legal hold",
+            ));
         }
         if super::encryption::is_spoken_of(own) {
             return Err(Failure::not_implemented(
-                "A tarball's entry with an encryption of its own",
+                "A tarball entry with its own encryption settings",
             ));
         }
         if own.contains_key("x-amz-tagging") || entry.records.names_version {
-            let text = "A tarball's entry with tags, or with the id of its version,";
+            let text = "A tarball entry with tags or a version ID";
             return Err(Failure::not_implemented(text));
         }
         let mut headers = self.headers.clone();

@@ -32,7 +32,7 @@ pub(super) struct Parameter {
 }
 
 impl Target {
-    /// Of a request whose host names the bucket `hosted`, or none.
+    /// Parses a request target. `hosted` is the bucket from the host name, if any.
     pub(super) fn of(hosted: Option<String>, uri: &Uri) -> Result<Self, Failure> {
         match hosted {
             Some(bucket) => Self::hosted(bucket, uri.path(), uri.query()),
@@ -40,7 +40,7 @@ impl Target {
         }
     }
 
-    /// Of a request whose host names the bucket: the whole path is the key.
+    /// Parses a virtual-host style target, whose whole path is the key.
     pub(super) fn hosted(
         bucket: String,
         raw_path: &str,

@@ -1,5 +1,4 @@
-//! What the tests of this module share: a core whose time the test moves, bodies made of frames,
-//! and requests that sign themselves.
+//! Shared test fixtures: a runtime with a manual clock, bodies made of frames, and signed requests.
 
 pub(super) mod administrator;
 pub(super) mod provider;

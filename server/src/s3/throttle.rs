@@ -1,8 +1,10 @@
-//! Holds a node to its share of `api requests_max`. A request beyond that is refused at once, as by MinIO.
+//! Limits a node to its share of `api requests_max`. Excess requests are rejected immediately, as
+//! in MinIO.
 //!
-//! Cores share one counter, which none touches while there is no limit. A request counts from when its signature was
-//! verified, if it has one in its head, until its answer was handed over. Anonymous requests with a body get half of
-//! the share, because their senders decide how long they last.
+//! Cores share one counter, which is untouched if there is no limit. A request counts from the
+//! verification of the signature in its head, if any, until its response is handed over. Anonymous
+//! requests with a body may use only half of the share, because their senders control how long they
+//! last.
 
 use std::num::NonZero;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use super::error::{Code, Failure};
 const LIMIT: HeaderName = HeaderName::from_static("x-ratelimit-limit");
 const REMAINING: HeaderName = HeaderName::from_static("x-ratelimit-remaining");
 
-/// That of one node. Clones share it.
+/// A node's request limiter. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Throttle {
     nodes: usize,
@@ -24,7 +26,7 @@ pub struct Throttle {
     anonymous_uploads: Arc<AtomicUsize>,
 }
 
-/// A request counts for as long as it has this.
+/// A request counts towards the limit while it holds this permit.
 pub(super) struct Ticket {
     _serving: Counted,
     _anonymous_upload: Option<Counted>,
@@ -33,12 +35,12 @@ pub(super) struct Ticket {
 struct Counted(Arc<AtomicUsize>);
 
 impl Throttle {
-    /// Of one of so many nodes.
+    /// Creates the limiter for one node of a cluster of the given size.
     pub fn new(nodes: usize) -> Self {
         Self { nodes, serving: Arc::default(), anonymous_uploads: Arc::default() }
     }
 
-    /// `requests_max` is of all nodes together.
+    /// Acquires a permit. `requests_max` is the limit for the whole cluster.
     pub(super) fn ticket(
         &self,
         requests_max: NonZero<usize>,

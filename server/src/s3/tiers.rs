@@ -1,8 +1,8 @@
-//! Tiers: added, told of and removed, and the requests that a trip to one is. They are kept as identities are, so their
-//! secrets are sealed as those of users.
+//! Adds, lists and removes remote tiers, and sends the store's requests to them. Tiers are stored
+//! like identities, so their secrets are encrypted like those of users.
 //!
-//! Invariants: no answer has a secret. A tier is added, or gets other credentials, only if it passes its check. Where it
-//! leads never changes, and it stays while a version needs it, unless the operator insists.
+//! Invariants: no response contains a secret. A new tier or new credentials must pass a probe. A
+//! tier's location never changes. A tier that a version still uses can be removed only by force.
 
 use std::rc::Rc;
 
@@ -125,7 +125,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         })
     }
 
-    /// Fails unless each is there that the rules name.
+    /// Fails unless every tier that the rules name exists.
     pub(super) async fn check_tiers_of(&self, rules: &Rules) -> Result<(), Failure> {
         let mut named = rules.0.iter().flat_map(|rule| rule.tiers()).peekable();
         if named.peek().is_none() {
@@ -139,7 +139,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Err(Failure::told(Code::InvalidStorageClass, "Invalid storage class.", reason))
     }
 
-    /// The store has it, and the server has the store.
+    /// Returns the store's tier transport. It references the server weakly, because the server owns
+    /// the store.
     pub(super) fn carrier(&self) -> Carrier {
         let inner = Rc::downgrade(&self.inner);
         Rc::new(move |name, trip| {
@@ -151,7 +152,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                     .read::<Tier>(&name)
                     .await
                     .map_err(|error| error.to_string())?;
-                let tier = tier.ok_or("there is none of that name; add it again as it was")?;
+                let tier =
+                    tier.ok_or("the tier does not exist; add it again with its original settings")?;
                 let made = match trip {
                     Trip::Check => server.check_tier(&tier).await.map(|()| Bytes::new()),
                     Trip::Send { name, bytes, md5 } => {
@@ -174,7 +176,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let removed = self.remove_parcel(tier, &name).await;
         match fetched? == PROBE[1..] {
             true => removed.map(drop),
-            false => Err(Trouble::own("it gives back other bytes than it was given")),
+            false => {
+                Err(Trouble::own("the data read back from the tier differs from the data written"))
+            }
         }
     }
 

@@ -1,6 +1,6 @@
-//! Temporary credentials, as clients ask AWS's token service (STS) for them: a form that is sent to `/`. Whoever signs it
-//! gets them for itself; [`guests`] are let in by what an identity provider says of them, a [`browser`] by being
-//! sent to one.
+//! Implements the STS API, which issues temporary credentials for a form sent to `/`. A signed
+//! request gets credentials for its signer. Federated users authenticate through an identity
+//! provider, and browsers are redirected to one.
 
 pub(super) mod browser;
 mod guests;
@@ -37,7 +37,7 @@ const SECONDS_MAX: u64 = 365 * 24 * 3600;
 const SECONDS: u64 = 3600;
 const POLICY_CHARACTERS_MAX: usize = 2048;
 
-/// Whether a request is one for temporary credentials. Old clients write the form into the address.
+/// Whether this is an STS request. Old clients put the form fields in the query string.
 pub(super) fn is_meant(method: &Method, uri: &Uri, headers: &HeaderMap) -> bool {
     let form = |value: &http::HeaderValue| {
         value.as_bytes().starts_with(b"application/x-www-form-urlencoded")
@@ -114,7 +114,8 @@ async fn read<B: Body<Data = Bytes> + Unpin, R: Runtime>(
 ) -> Result<Query, Failure> {
     let expected = Expected::new(payload, headers, Checksums::BODY)?;
     let form = RequestBody::new(body, watch, expected).document().await?;
-    let form = std::str::from_utf8(&form).map_err(|_| invalid("The form is no text."))?;
+    let form =
+        std::str::from_utf8(&form).map_err(|_| invalid("The request body is not valid UTF-8."))?;
     Ok(Target::parse("/", Some(form.trim_end()))?.query)
 }
 
@@ -122,14 +123,14 @@ fn action(form: &Query) -> Result<&str, Failure> {
     if form.get("Version") != Some(VERSION) {
         return Err(invalid("The Version must be 2011-06-15."));
     }
-    form.get("Action").ok_or_else(|| invalid("The form lacks its Action."))
+    form.get("Action").ok_or_else(|| invalid("The Action parameter is missing."))
 }
 
 fn unsupported(action: &str) -> Failure {
     Failure::not_implemented(&format!("The action {action}"))
 }
 
-/// What all forms may say about the credentials that they ask for.
+/// The duration and session policy requested for temporary credentials.
 struct Wanted<'a> {
     seconds: Option<u64>,
     /// It has to allow things as well.
@@ -196,7 +197,7 @@ fn assumed_user(xml: &mut Writer) {
     });
 }
 
-/// How a refusal is told: not as S3 does.
+/// Builds an error response in the STS format, which differs from S3's.
 pub(super) fn refusal<M: Mailbox, R: Runtime>(failure: &Failure, request_id: &str) -> Answer<M, R> {
     let mut xml = Writer::document("ErrorResponse", Some(NAMESPACE));
     xml.element("Error", |xml| {

@@ -1,5 +1,5 @@
-//! The trace of a request while it is served, from its head to the last byte of its answer. There is one only where
-//! somebody wants it.
+//! Records the trace of a request, from its head to the last response byte. A trace is created only
+//! if it has a subscriber.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ pub(super) struct Traced {
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// Begins the trace of a request whose head is of so many bytes, if anybody looks on.
+    /// Starts a trace, given the size of the request head, if there are subscribers.
     pub(super) fn trace(
         &self,
         head: &Parts,
@@ -112,7 +112,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Asked { bucket: target.bucket, key, ..of(Service::S3, api.to_owned()) }
     }
 
-    /// Who signed what was authenticated, by the access key that it named.
+    /// Identifies the signer of an authenticated request by the access key that it named.
     pub(super) fn signer(&self, access_key: Option<&str>, by: &Authenticated) -> Option<Signer> {
         let user = by.user().unwrap_or_else(|| self.inner.identities.root());
         let access_key = access_key.filter(|_| !by.is_anonymous())?.to_owned();
@@ -125,17 +125,17 @@ impl Traced {
         self.trace.borrow_mut().signer = signer;
     }
 
-    /// What its body says that it asks for.
+    /// Records the operation named in the request body.
     pub(super) fn asks_for(&self, api: &str) {
         api.clone_into(&mut self.trace.borrow_mut().asked.api);
     }
 
-    /// The key that its form names.
+    /// Records the key of a POST upload.
     pub(super) fn is_about(&self, key: &[u8]) {
         self.trace.borrow_mut().asked.key = Some(String::from_utf8_lossy(key).into_owned());
     }
 
-    /// One of the keys that its body names.
+    /// Records one of the keys named in the request body.
     pub(super) fn names(&self, key: &str, version: Option<&str>) {
         let object = (key.to_owned(), version.map(str::to_owned));
         self.trace.borrow_mut().asked.objects.push(object);
@@ -158,7 +158,7 @@ impl Traced {
         self.trace.borrow_mut().answered = Some(answered);
     }
 
-    /// With so many bytes of its body, and of that of the answer.
+    /// Finishes the trace with the sizes of the request and response bodies.
     pub(super) fn ends(self, received_bytes: u64, sent_bytes: u64) {
         let now = (self.now)();
         let mut trace = self.trace.into_inner();

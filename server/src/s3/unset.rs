@@ -1,5 +1,5 @@
-//! What clients ask for by habit although it is never set here: S3's own "no such" codes or empty
-//! documents, and the one ACL that there is.
+//! Handles configuration that clients routinely query but that is never set here. It returns S3's
+//! "no such" codes or empty documents, and the fixed private ACL.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -40,7 +40,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 
-    /// Takes the ACL that everything has, given by name or as a document.
+    /// Accepts only the private ACL, as a canned ACL or a document.
     pub(super) async fn put_acl<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,

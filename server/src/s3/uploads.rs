@@ -1,4 +1,4 @@
-//! ListMultipartUploads and ListParts: what is under way.
+//! Handles ListMultipartUploads and ListParts.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -58,7 +58,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-/// A part number to begin behind; 0 is before all of them.
+/// Parses the part number after which the listing starts. 0 lists all parts.
 pub(super) fn part_marker(text: Option<&str>) -> Result<u32, Failure> {
     let text = text.filter(|text| !text.is_empty()).unwrap_or("0");
     let number = super::auth::parse_decimal(text).filter(|number| *number <= i32::MAX as u64);

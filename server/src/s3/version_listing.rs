@@ -18,7 +18,7 @@ use crate::object::{
     ListVersions, ListedObject, ListedVersion, VersionListing, VersionName, VersionsFrom,
 };
 
-/// What a listing asks for, as the client wrote it.
+/// The listing parameters as the client sent them.
 struct Page<'a> {
     request: &'a Request,
     prefix: &'a str,

@@ -100,9 +100,7 @@ fn exempt(root: &Element) -> Result<Exempt, Failure> {
         for prefix in excluded.all("Prefix") {
             check_key(prefix.text.as_bytes())?;
             if prefix.text.is_empty() || prefixes.len() == EXCLUDED_PREFIXES_MAX {
-                return Err(malformed(
-                    "it may exclude up to 10 prefixes, each of a character at least",
-                ));
+                return Err(malformed("it may exclude up to 10 prefixes, none of them empty"));
             }
             prefixes.push(prefix.text.clone());
         }
@@ -111,7 +109,7 @@ fn exempt(root: &Element) -> Result<Exempt, Failure> {
 }
 
 fn no_mfa() -> Failure {
-    Failure::not_implemented("Deletion that asks for a second factor (MfaDelete)")
+    Failure::not_implemented("MFA delete (MfaDelete)")
 }
 
 /// The version that the request asks for.
@@ -131,7 +129,7 @@ pub(super) fn set_version<B>(answer: &mut Response<B>, version: Option<VersionNa
     }
 }
 
-/// As [`set_version`], in the answer to a write: S3 does not tell that of the null version.
+/// Like [`set_version`] for a write response, in which S3 omits the null version's ID.
 pub(super) fn set_written_version<B>(answer: &mut Response<B>, version: Option<VersionName>) {
     set_version(answer, version.filter(|version| *version != VersionName::Null));
 }

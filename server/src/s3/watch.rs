@@ -1,10 +1,11 @@
-//! When a connection has been quiet for too long. A peer that sends nothing, sends its head in
-//! drips, stalls in a body or does not take its answer must not hold a connection for ever.
+//! Enforces connection timeouts, so that an idle, stalled or very slow client cannot hold a
+//! connection indefinitely.
 //!
-//! Each wait has the moment at which it began; progress ends it. One timer a connection looks at
-//! the earliest deadline. Time that the server itself needs counts for nobody. A body that only
-//! drips uses up its patience, which each byte restores by what it may take at the least rate; so does
-//! an answer that is taken in drips. Its bytes wait in memory: who pauses stays until others need that.
+//! Each wait records its start and ends on progress. One timer per connection checks the earliest
+//! deadline. Time spent by the server does not count. Request and response bodies have a time
+//! allowance that each byte replenishes at the minimum transfer rate, so a slower transfer times
+//! out. Unsent response bytes occupy memory: a paused reader stays connected until other requests
+//! need it.
 
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
@@ -55,7 +56,7 @@ impl Default for Patience {
 }
 
 impl Patience {
-    /// Who is only told to go has to take that quickly.
+    /// Short timeouts for a connection that is only sent a rejection.
     pub(super) fn of_the_turned_away() -> Self {
         let short = Duration::from_secs(5);
         Self { idle: short, head: short, body: short, write: short, pause: short, linger: short }
@@ -188,7 +189,7 @@ impl<R: Runtime> Watch<R> {
         self.keeper.replace(keeper);
     }
 
-    /// Has the rest of an answer kept that the peer does not take.
+    /// Periodically renews the hold on the remaining response data while the client is not reading.
     pub(super) fn keep_answer(&self) {
         let now = self.runtime.now();
         if self.write_since.get().is_some()
@@ -210,7 +211,7 @@ impl<R: Runtime> Watch<R> {
         self.has_rest.set(true);
     }
 
-    /// Answers that have no end of their own come to theirs now.
+    /// Ends open-ended streaming responses.
     pub(super) fn ends_endless(&self) {
         self.is_stopping.set(true);
     }
@@ -219,8 +220,8 @@ impl<R: Runtime> Watch<R> {
         self.is_stopping.get()
     }
 
-    /// Nothing more is sent. Whether the peer may not have noticed yet, because it is sending: then it is
-    /// waited for until it closes too.
+    /// Marks the end of output. Returns whether the client may still be sending, in which case the
+    /// server waits for it to close.
     pub(super) fn lingers(&self) -> bool {
         let lingers = self.has_rest.get() || self.head_since.get().is_some();
         if lingers && self.linger_since.get().is_none() {

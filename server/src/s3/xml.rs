@@ -1,5 +1,5 @@
-//! XML in and out. Out: an own writer that escapes every value. In: a small tree, read with
-//! limits; DTDs and entities are refused, and processing instructions are ignored.
+//! Writes and parses XML. The writer escapes every value. The parser builds a small tree within
+//! limits, rejects DTDs and entities, and ignores processing instructions.
 
 use quick_xml::Reader;
 use quick_xml::events::Event;
@@ -127,7 +127,7 @@ fn escape_into(text: &str, out: &mut String) {
     out.push_str(&text[plain_from..]);
 }
 
-/// An element as it was read: local name, text, children. Attributes are passed over.
+/// A parsed element: local name, text and children. Attributes are ignored.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Element {
     pub(super) name: String,

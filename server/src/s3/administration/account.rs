@@ -1,4 +1,4 @@
-//! What whoever asks may do, as consoles want to know before they show anything.
+//! Reports the caller's permissions, which consoles read before they show a page.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -16,7 +16,7 @@ use crate::s3::error::Failure;
 use crate::s3::{Server, iso};
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// Name and policy. How the deployment is built stands there for those who may know it.
+    /// Returns the caller's name and policy, and the deployment's layout if the caller may see it.
     pub(super) async fn account(
         &self,
         (asking, secret): (&Asking<'_>, &Secret),
@@ -49,7 +49,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(json!({ "AccountName": asking.user, "Server": backend, "Policy": policy }))
     }
 
-    /// The buckets that somebody may see, what is in them, and what it may do there.
+    /// Returns the buckets visible to the caller, with their usage and the caller's access to each.
     pub(super) async fn buckets_of(&self, asker: &mut Asker) -> Result<Value, Failure> {
         let mut told = Vec::new();
         for (bucket, usage) in self.inner.census.take(self.store()).await.used {

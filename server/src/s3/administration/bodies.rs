@@ -1,4 +1,4 @@
-//! Bodies of calls: read, opened and sealed as their form says.
+//! Reads and writes admin API bodies, with encryption where the call requires it.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ impl<B: Body<Data = Bytes> + Unpin, R: Runtime> Sent<'_, B, R> {
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// What came with a call, as it was before whoever asks sealed it by its `secret`.
+    /// Reads the request body and, if it is encrypted, decrypts it with the caller's `secret`.
     pub(super) async fn carried<B: Body<Data = Bytes> + Unpin>(
         &self,
         form: Form,
@@ -82,7 +82,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         finished.await.map_err(std::io::Error::other).flatten().map_err(Error::Aside)
     }
 
-    /// The answer that holds a document in this form.
+    /// Builds a response that carries a document in the given encoding.
     pub(super) async fn told(
         &self,
         form: Form,

@@ -1,4 +1,5 @@
-//! What buckets are set to, out and in: each document passes what a request of its own would.
+//! Exports and imports bucket configuration. Each imported document is validated as its own S3
+//! request would be.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +25,9 @@ use crate::s3::{Server, lifecycle, versioning, xml};
 /// Of all documents together, unpacked.
 const BYTES_MAX: u64 = 64 << 20;
 
-const UNGUARDED: &str = "The rules were not taken: without the versioning or the object lock of the archive they \
-    would delete more than they did.";
+const UNGUARDED: &str = "The lifecycle rules were not imported: without the archive's \
+    versioning or object lock configuration they would delete more than \
+    they did at the source.";
 
 /// Documents that are kept as they are told.
 const KEPT: [(Document, &str); 5] = [
@@ -37,7 +39,7 @@ const KEPT: [(Document, &str); 5] = [
 ];
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// Of the bucket that is `named`, or of all.
+    /// Exports or imports the configuration of the `named` bucket, or of all buckets.
     pub(super) async fn move_settings(
         &self,
         (call, named, body): (Call, Option<String>, &[u8]),
@@ -127,7 +129,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 Some(document) => {
                     buckets.entry(bucket.to_owned()).or_default().push((document, text));
                 }
-                None => outcome.fails(bucket, &format!("{file} is not known here")),
+                None => {
+                    outcome.fails(bucket, &format!("{file} is not a supported configuration file"))
+                }
             }
         }
         for (bucket, mut documents) in buckets {
@@ -202,7 +206,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 Ok(())
             }
             Document::Replication | Document::Targets => {
-                lacks("Replication from an archive, which `mc replicate add` sets up,")
+                lacks("Importing replication settings (use `mc replicate add` instead)")
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Calls about identities.
+//! Handles admin API calls for users, groups, policies and service accounts.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -14,7 +14,7 @@ use crate::s3::error::Failure;
 use crate::s3::target::Query;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// `secret` is of whoever asks, and may.
+    /// Runs an IAM call. `secret` is the secret key of the authorized caller.
     pub(super) async fn manage(
         &self,
         (call, query, body): (Call, &Query, Vec<u8>),

@@ -1,4 +1,5 @@
-//! Answers that go on for as long as somebody looks, and may: what happens on all nodes, a line each.
+//! Streams activity from all nodes to admin clients, one line per entry. A stream lasts while its
+//! subscriber is connected and authorized.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -52,7 +53,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         answer
     }
 
-    /// What the background is at, so many times; without end where no number is asked for.
+    /// Streams the requested number of background scan reports, or indefinitely if no number is
+    /// given.
     pub(super) fn tell_of_scanning(&self, signed: Signed) -> Answer<M, R> {
         let (parameters, signed) = (parameters(&signed.target.query), Rc::new(signed));
         let times = parameters.one("n").parse::<u64>().ok().filter(|times| *times > 0);

@@ -1,4 +1,4 @@
-//! What `mc admin info` tells of the services that this node uses, and the ARNs of its targets for events.
+//! Reports the node's external services and notification target ARNs for `mc admin info`.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

@@ -1,4 +1,4 @@
-//! Calls about settings, and about providers of identities, which are some of them.
+//! Handles admin API calls for server settings, including identity providers.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -17,7 +17,7 @@ use crate::s3::target::Query;
 const APPLIED: HeaderName = HeaderName::from_static("x-minio-config-applied");
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// For whoever may, sealed by its `secret`.
+    /// Runs a settings call. Bodies are encrypted with the authorized caller's `secret`.
     pub(super) async fn configure(
         &self,
         (call, query, body): (Call, &Query, &[u8]),

@@ -1,7 +1,7 @@
-//! A call of administration as it was signed, kept so that it can be decided anew.
+//! Keeps the signed parts of an admin request so that it can be authorized again.
 //!
-//! Invariant: what the client can make last, a body or an answer that goes on, gives it no right that it has lost
-//! meanwhile.
+//! Invariant: a client cannot keep a revoked permission by prolonging a request body or a streamed
+//! response.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -22,7 +22,8 @@ pub(super) struct Signed {
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// Who has signed it, by the keys and policies of now. Only the age of the signature is that of its arrival.
+    /// Authenticates the request against the current keys and policies. Only the signature's age is
+    /// measured at arrival.
     pub(super) async fn administrator(&self, signed: &Signed) -> Result<Administrator, Failure> {
         let mut head = Head {
             method: signed.method.as_str(),
@@ -36,7 +37,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.inner.gate.administrator(&head, signed.arrival, self.inner.runtime.wall().0)
     }
 
-    /// Fails unless whoever has signed it may do one of `actions` now.
+    /// Fails unless the signer is currently allowed one of `actions`.
     pub(super) async fn may_still(
         &self,
         signed: &Signed,

@@ -1,4 +1,4 @@
-//! What a client wants to have looked at: it says so in path, query and body.
+//! Parses a heal request from its path, query and body.
 
 use crate::admin::call::Form;
 use crate::admin::refusal::{Reason, Refusal};
@@ -25,7 +25,7 @@ pub(super) fn asked(target: &Target, body: &[u8]) -> Result<Asked, Refusal> {
     let step = match later_step(&target.query) {
         Some(step) => step,
         None => Step::Begin(serde_json::from_slice::<Options>(body).map_err(|error| {
-            let what = format!("what is to be done cannot be understood: {error}");
+            let what = format!("the heal options cannot be parsed: {error}");
             Refusal::because(Reason::InvalidRequest, what)
         })?),
     };

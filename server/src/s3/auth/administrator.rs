@@ -1,5 +1,5 @@
-//! Who administers: whoever signs a header, which is verified as every other. What it may do is decided with the
-//! policies that it has, action by action.
+//! Authenticates admin API callers by an ordinary header signature. Each action is then authorized
+//! against the caller's policies.
 
 use super::decision::{Asker, asker};
 use super::{Arrival, Gate, Head, Identity, Kind, Payload, Purpose, denied, header_fields};
@@ -20,7 +20,7 @@ pub(in crate::s3) struct Administrator {
 }
 
 impl Administrator {
-    /// What all policies say.
+    /// The combined result of all applicable policies.
     pub(in crate::s3) fn verdict(&self, action: Action, about: &About) -> Verdict {
         let ask = |resource, more: &[_]| self.asker.about_deployment(action, resource, more);
         match about {
@@ -57,8 +57,8 @@ impl Administrator {
 }
 
 impl Gate {
-    /// Fails unless somebody signed the header. The region is anybody's choice: `mc admin` signs for none. Policies
-    /// are asked about `now_ms`.
+    /// Requires a valid header signature. Any region is accepted, because `mc admin` signs without
+    /// one. Policies are evaluated at `now_ms`.
     pub(in crate::s3) fn administrator(
         &self,
         head: &Head<'_>,
@@ -67,7 +67,7 @@ impl Gate {
     ) -> Result<Administrator, Failure> {
         let Kind::HeaderV4(fields) = Kind::of(head) else {
             self.authenticate(head, arrival.now_ms)?;
-            return Err(denied("Administration needs a signature in the header."));
+            return Err(denied("The admin API requires a signature in the Authorization header."));
         };
         let authenticated = self.header(head, fields, arrival.now_ms, Purpose::Administration)?;
         let [credential, ..] = header_fields(fields)?;
@@ -77,7 +77,9 @@ impl Gate {
         let user = match &authenticated.identity {
             Identity::Root => self.users.root_name(),
             Identity::User(subject) => &subject.name,
-            Identity::Anonymous => return Err(denied("Nobody administers without a signature.")),
+            Identity::Anonymous => {
+                return Err(denied("The admin API does not accept anonymous requests."));
+            }
         };
         Ok(Administrator {
             asker: asker(&authenticated, Arrival { now_ms, ..arrival }),
@@ -88,7 +90,7 @@ impl Gate {
         })
     }
 
-    /// Whether nobody whom the store keeps can have this access key.
+    /// Whether this access key is unavailable to stored identities.
     pub(in crate::s3) fn is_reserved(&self, access_key: &str) -> bool {
         self.users.have(access_key)
     }

@@ -1,6 +1,6 @@
-//! Tokens that let monitoring in: JSON web tokens, as `mc admin prometheus generate` makes
-//! them. One algorithm (HS512, keyed by the secret of the access key that is named) is taken, whatever a token says of
-//! itself.
+//! Verifies bearer tokens for metrics: JSON web tokens as `mc admin prometheus generate` creates
+//! them. Only HS512, keyed with the named access key's secret, is accepted, whichever algorithm the
+//! token declares.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -22,7 +22,7 @@ use crate::s3::error::Failure;
 const TOKEN_BYTES_MAX: usize = 4096;
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// Fails unless the request bears a token of somebody who may read metrics.
+    /// Fails unless the request carries the token of a user who may read metrics.
     pub(in crate::s3) async fn check_bearer(
         &self,
         headers: &HeaderMap,
@@ -78,6 +78,7 @@ fn json(part: &str) -> Result<Value, Failure> {
 
 fn refusal() -> Failure {
     denied(
-        "Metrics need a bearer token of somebody who may do admin:Prometheus, or MINIO_PROMETHEUS_AUTH_TYPE=public.",
+        "Metrics require the bearer token of a user with the admin:Prometheus permission, or \
+         MINIO_PROMETHEUS_AUTH_TYPE=public.",
     )
 }

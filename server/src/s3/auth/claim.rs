@@ -1,5 +1,5 @@
-//! What a version 4 signature says, as text, and what it must cover. Decides nothing about who asks. What is
-//! wrong with it is told in S3's words.
+//! Parses the fields of a version 4 signature and checks that it covers the required headers. It
+//! does not verify the signature. Errors use S3's messages.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ pub(super) const NO_DATE: &str = "AWS authentication requires a valid Date or x-
 /// As long as the name of a host.
 const REGION_BYTES_MAX: usize = 253;
 
-/// Where a claim stands.
+/// The part of the request that holds the signature fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stands {
     Header,
@@ -39,7 +39,7 @@ pub(super) enum Stands {
 }
 
 impl Stands {
-    /// Of a credential that is not made as version 4 wants it.
+    /// The error for a malformed version 4 credential.
     pub(super) fn malformed(self, credential: &str, what: impl Display) -> Failure {
         match self {
             Self::Header => {
@@ -54,12 +54,12 @@ impl Stands {
     }
 }
 
-/// Of a link that is not made as version 4 wants it.
+/// The error for a malformed version 4 presigned URL.
 pub(super) fn query_error(text: impl Into<Cow<'static, str>>) -> Failure {
     Failure::new(Code::AuthorizationQueryParametersError, text)
 }
 
-/// What all forms of a version 4 signature say.
+/// The fields common to all kinds of version 4 signature.
 pub(super) struct Claim<'a> {
     pub(super) credential: &'a str,
     pub(super) access_key: &'a str,
@@ -169,9 +169,8 @@ pub(super) fn header_fields(fields: &str) -> Result<[&str; 3], Failure> {
     }
 }
 
-/// Every header that a signature names must be there, but for the one that a server in front answers
-/// and takes away; and what could change the meaning of the
-/// request must be signed.
+/// Checks that every signed header is present, except `Expect`, which a proxy may remove, and that
+/// every header that could change the request's meaning is signed.
 pub(super) fn check_signed_headers(headers: &HeaderMap, names: &[&str]) -> Result<(), Failure> {
     for name in names {
         let is_lower_case = !name.bytes().any(|byte| byte.is_ascii_uppercase());

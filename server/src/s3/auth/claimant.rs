@@ -1,5 +1,5 @@
-//! Whom the access key of a request stands for, where that is kept in the store: looked up before the signature is
-//! verified, which takes the secret.
+//! Looks up the stored identity for a request's access key. The lookup precedes signature
+//! verification, which needs the secret.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -20,7 +20,7 @@ pub(in crate::s3) struct Credential {
     pub(in crate::s3) expires_ms: Option<u64>,
 }
 
-/// What a request says of itself. Where it is malformed, authentication will say so.
+/// The access key and session token in a request. Authentication reports malformed values later.
 #[derive(Debug, PartialEq, Eq)]
 struct Named<'a> {
     access_key: &'a str,
@@ -51,7 +51,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.look_up(Some(Named { access_key, token: None })).await
     }
 
-    /// What a signature by this access key and session token would be verified with.
+    /// Returns the secret that verifies signatures for this access key and session token.
     pub(in crate::s3) async fn secret_of(
         &self,
         (access_key, token): (&str, Option<&str>),
@@ -85,7 +85,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 }
 
 impl<'a> Head<'a> {
-    /// By which the request says that it is signed.
+    /// The access key that the request claims to be signed with.
     pub(in crate::s3) fn access_key(&self) -> Option<&'a str> {
         Some(named(self)?.access_key)
     }
@@ -111,7 +111,7 @@ fn named<'a>(head: &Head<'a>) -> Option<Named<'a>> {
     Some(Named { access_key, token: session_token(head) })
 }
 
-/// The token that goes with temporary credentials. Links write its name in two ways.
+/// The session token of temporary credentials. Presigned URLs spell its parameter in two ways.
 pub(super) fn session_token<'a>(head: &Head<'a>) -> Option<&'a str> {
     let header = head.headers.get(TOKEN).and_then(|value| value.to_str().ok());
     let mut parameters = head.target.query.iter();

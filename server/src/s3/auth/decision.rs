@@ -1,8 +1,8 @@
-//! May they: what a request needs is asked of the policies that apply, and an [`Authorized`] is made
-//! where all of it is allowed.
+//! Evaluates policies for the permissions that a request requires, and creates an [`Authorized`] if
+//! all are granted.
 //!
-//! Policies are read for each request of somebody other than root. One that cannot be read fails the
-//! request; one that cannot be understood denies it.
+//! Policies are read for every request that is not root's. A policy that cannot be read fails the
+//! request. A policy that cannot be parsed denies it.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -31,7 +31,7 @@ use crate::s3::request::{Request, check_key};
 use crate::s3::versioning::parse_name;
 use crate::sign_in::Guest;
 
-/// Who asks, with the policies that bind them in the buckets that the request names.
+/// The caller, with the policies that apply in the buckets that the request names.
 pub(in crate::s3) struct Asker {
     identity: Identity,
     caller: Caller,
@@ -40,7 +40,7 @@ pub(in crate::s3) struct Asker {
     policies: BTreeMap<String, Option<Rc<Policy>>>,
 }
 
-/// What somebody may do in a bucket, as consoles show it.
+/// The caller's access to a bucket, as consoles show it.
 #[derive(Clone, Copy, Default)]
 pub(in crate::s3) struct Access {
     /// List or locate it.
@@ -48,7 +48,7 @@ pub(in crate::s3) struct Access {
     pub(in crate::s3) writes: bool,
 }
 
-/// A request whose sender is known, and everything that has a say about it. Nothing is allowed yet.
+/// An authenticated request with its policies loaded. It is not authorized yet.
 pub(in crate::s3) struct Admitted {
     pub(in crate::s3) asker: Asker,
     pub(in crate::s3) payload: Payload,
@@ -73,8 +73,8 @@ impl Authorized {
         Rc::clone(&self.asker)
     }
 
-    /// Fails where the object that is about to be served has other tags than the one that was decided
-    /// about: it was exchanged in between.
+    /// Fails if the object to be served has different tags from those used for authorization, which
+    /// means that it changed in between.
     pub(in crate::s3) fn check_tags(
         &self,
         bucket: &str,
@@ -89,7 +89,7 @@ impl Authorized {
             is_this && need.version.as_deref() == version && seen != tags
         };
         if self.seen.iter().any(is_other) {
-            let text = "The object was changed while it was decided who may read it; try again.";
+            let text = "The object changed while the request was being authorized; try again.";
             return Err(Failure::new(Code::SlowDown, text));
         }
         Ok(())
@@ -101,7 +101,7 @@ impl Asker {
         matches!(self.identity, Identity::Root)
     }
 
-    /// The name of a user; root and the anonymous have none here.
+    /// The user name, or `None` for root and anonymous callers.
     pub(in crate::s3) fn user(&self) -> Option<&str> {
         match &self.caller {
             Caller::User(name) => Some(name),
@@ -121,13 +121,13 @@ impl Asker {
         &self.facts
     }
 
-    /// The same sender, with a request that says something else.
+    /// The same caller with different condition values.
     pub(super) fn with_facts(&self, facts: Facts) -> Self {
         let (identity, caller) = (self.identity.clone(), self.caller.clone());
         Self { identity, caller, facts, policies: self.policies.clone() }
     }
 
-    /// Makes facts known that stand in the body.
+    /// Adds condition values for tags from the request body.
     pub(in crate::s3) fn add_tags(&mut self, tags: &Tags) {
         facts::add_tags(&mut self.facts, tags);
     }
@@ -140,7 +140,7 @@ impl Asker {
         self.facts.set_text(Name::LocationConstraint, location);
     }
 
-    /// Fails where there is no policy at all that could allow anything: no body is read for those.
+    /// Fails if no policy exists that could allow the request, so that its body is never read.
     pub(in crate::s3) fn check_hope(&self) -> Result<(), Failure> {
         let mut of_buckets = self.policies.values().flatten();
         let has_policy = !self.own().is_empty()
@@ -151,7 +151,8 @@ impl Asker {
         Err(self.refusal("Access denied: no policy allows it.".to_owned()))
     }
 
-    /// Whom nobody knows is told what S3 tells them; a user can do something with more.
+    /// Builds AccessDenied. The message is S3's standard text for anonymous callers, and `why` for
+    /// users.
     pub(in crate::s3) fn refusal(&self, why: String) -> Failure {
         match self.is_anonymous() {
             true => Failure::told(Code::AccessDenied, "Access Denied.", why),
@@ -169,7 +170,7 @@ impl Asker {
         }
     }
 
-    /// Where a provider knows who asks, and not the store.
+    /// The caller, if it is a federated user.
     pub(super) fn guest(&self) -> Option<&Guest> {
         match &self.identity {
             Identity::Root | Identity::Anonymous => None,
@@ -177,7 +178,7 @@ impl Asker {
         }
     }
 
-    /// A policy that has to allow things as well.
+    /// The session policy, which must also allow each action.
     pub(super) fn bounds(&self) -> Option<&Policy> {
         match &self.identity {
             Identity::Root | Identity::Anonymous => None,
@@ -185,7 +186,7 @@ impl Asker {
         }
     }
 
-    /// Whether nothing but its bounds holds it back.
+    /// Whether only the session policy restricts the caller.
     pub(super) fn has_all_rights(&self) -> bool {
         match &self.identity {
             Identity::Root => true,
@@ -216,7 +217,7 @@ impl Asker {
         }
     }
 
-    /// What policies say about an action on the deployment itself, or a part of it, with these facts beside those of the request.
+    /// Evaluates an action on the deployment or a part of it, with additional condition values.
     pub(super) fn about_deployment(
         &self,
         action: Action,
@@ -297,7 +298,7 @@ impl Asker {
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// Reads the policies that bind whoever sent a request.
+    /// Loads the policies that apply to the caller.
     pub(in crate::s3) async fn admit(
         &self,
         authenticated: Authenticated,
@@ -343,7 +344,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.authorize(Admitted { asker, payload: authenticated.payload }, &needs).await
     }
 
-    /// The only maker of [`Authorized`]: all needs must be allowed.
+    /// Checks every required permission. This is the only constructor of [`Authorized`].
     pub(in crate::s3) async fn authorize(
         &self,
         admitted: Admitted,
@@ -379,7 +380,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
     }
 
-    /// Fails unless one need is allowed; gives out the tags that the decision went by.
+    /// Checks one permission and returns the object tags used for the decision.
     pub(in crate::s3) async fn check(
         &self,
         asker: &Asker,
@@ -406,7 +407,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         absent.filter(is_absence).map(Failure::from)
     }
 
-    /// Whether a bucket may be shown to whoever may not list all of them.
+    /// Whether a bucket is visible to a caller who may not list all buckets.
     pub(in crate::s3) async fn may_see(
         &self,
         asker: &mut Asker,
@@ -415,7 +416,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(self.access(asker, bucket).await?.reads)
     }
 
-    /// What somebody may do in a bucket, in two words.
+    /// Summarizes the caller's read and write access to a bucket.
     pub(in crate::s3) async fn access(
         &self,
         asker: &mut Asker,
@@ -485,7 +486,7 @@ pub(super) fn is_absence(error: &Error) -> bool {
     )
 }
 
-/// Whoever may not list learns of an absent key no more than of a forbidden one.
+/// Makes a missing key look like a forbidden one to callers who may not list the bucket.
 pub(in crate::s3) fn hide_absence<T>(
     asker: &Asker,
     needs: &[Need],
@@ -499,7 +500,7 @@ pub(in crate::s3) fn hide_absence<T>(
     if objects.all(|(bucket, key)| asker.may_list(bucket, key)) {
         return outcome;
     }
-    Err(denied("Access denied: the key may not be read, or is not there."))
+    Err(denied("Access denied: reading the key is not allowed, or the key does not exist."))
 }
 
 /// What an answer says of itself is chosen by its owner, not by whoever makes others follow a link.
@@ -521,8 +522,8 @@ pub(super) fn asker(authenticated: &Authenticated, arrival: Arrival) -> Asker {
     Asker { identity, caller, facts, policies }
 }
 
-/// Policies that were parsed, each beside the text that it came from: what is used is always what
-/// was read just now.
+/// Caches parsed policies with their source text. An entry is used only if it matches the text just
+/// read.
 #[derive(Default)]
 pub(in crate::s3) struct Policies {
     parsed: RefCell<BTreeMap<String, (Bytes, Rc<Policy>)>>,
@@ -539,8 +540,13 @@ impl Policies {
             return Ok(Rc::clone(policy));
         }
         let policy = Policy::parse(&text, Home::Bucket(bucket)).map_err(|reason| {
-            tracing::error!(bucket, reason, "a kept policy is not understood: all are denied");
-            denied("The bucket's policy cannot be understood, so nothing is allowed by it.")
+            tracing::error!(
+                bucket,
+                reason,
+                "stored bucket policy cannot be parsed: requests \
+                that it governs are denied; set the policy again"
+            );
+            denied("Access denied: the stored bucket policy cannot be parsed.")
         })?;
         let policy = Rc::new(policy);
         if parsed.len() >= Self::POLICIES_MAX {

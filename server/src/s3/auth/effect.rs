@@ -78,7 +78,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(())
     }
 
-    /// Has a part or a completion judged by the attributes of its upload, which its own headers do not repeat.
+    /// Authorizes a part or a completion against the attributes of its multipart upload, which its
+    /// own headers do not repeat.
     pub(in crate::s3) async fn judge_by_upload(
         &self,
         asker: &mut Asker,

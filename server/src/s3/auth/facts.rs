@@ -1,5 +1,6 @@
-//! What policies may ask about a request: from the connection, the clock, the signature and the parts
-//! of the request that the operation itself reads. No header or parameter is a key by its name.
+//! Collects the values of policy condition keys from the connection, the clock, the signature and
+//! the request fields that the operation reads. A header or parameter never becomes a condition key
+//! merely through its name.
 
 use std::net::IpAddr;
 
@@ -58,7 +59,7 @@ const HEADERS: [(Name, &str); 14] = [
 ];
 
 impl Arrival {
-    /// What is known of whoever asks, before the request itself is looked at.
+    /// The condition values that are known before the request itself is examined.
     pub(super) fn facts(self, caller: &Caller) -> Facts {
         let mut facts = Facts::default();
         let now = seconds(self.now_ms);
@@ -117,7 +118,7 @@ fn seconds(ms: u64) -> i64 {
     i64::try_from(ms / 1000).unwrap_or(i64::MAX)
 }
 
-/// Adds what the request says of itself.
+/// Adds the condition values that come from the request.
 pub(super) fn add_request(
     facts: &mut Facts,
     request: &Request,
@@ -197,7 +198,8 @@ fn add_condition(facts: &mut Facts, request: &Request) {
     }
 }
 
-/// A header that counts must not have two values: another reader might take the other one.
+/// Adds condition values from headers. Repeated headers are rejected, because other code might read
+/// the other value.
 pub(super) fn add_headers(facts: &mut Facts, headers: &HeaderMap) -> Result<(), Failure> {
     for (name, header) in HEADERS {
         let mut values = headers.get_all(header).iter();

@@ -1,8 +1,8 @@
-//! What clients are told whose signature is refused: what was signed here, and what time it is here, in the
-//! fields that S3 documents, so that both sides can be compared.
+//! Builds signature errors with S3's diagnostic fields, such as the string to sign and the server
+//! time, so that clients can compare them with their own.
 //!
-//! All of it is of the request, and nothing that a server in front may have added to that: who names a
-//! header as signed must not be told its value by that.
+//! The fields never include values that a proxy may have added: listing a header as signed must not
+//! reveal its value.
 
 use std::fmt::Write;
 
@@ -55,7 +55,7 @@ pub(super) fn with_string_to_sign(failure: Failure, text: &[u8]) -> Failure {
         .with("StringToSignBytes", spaced_hex(text))
 }
 
-/// Adds what the text to sign of version 4 has the hash of.
+/// Adds the version 4 canonical request.
 pub(super) fn with_canonical_request(failure: Failure, signed: &Signed<'_>) -> Failure {
     let may_be_told = signed.header_names.iter().all(|name| is_of_client(name));
     if failure.code != Code::SignatureDoesNotMatch || !may_be_told {
@@ -67,13 +67,13 @@ pub(super) fn with_canonical_request(failure: Failure, signed: &Signed<'_>) -> F
         .with("CanonicalRequestBytes", spaced_hex(&request))
 }
 
-/// Whether a client that is told the value of a signed header learns nothing new.
+/// Whether a signed header's value can be returned without revealing anything new to the client.
 pub(super) fn is_of_client(header: &str) -> bool {
     let is_key = ENDS_OF_KEYS.iter().any(|end| header.ends_with(end));
     (header.starts_with("x-amz-") && !is_key) || OF_CLIENTS.contains(&header)
 }
 
-/// `time` is the request's as it says it.
+/// The error for clock skew. `time` is the timestamp in the request.
 pub(super) fn skewed(time: &str, now_ms: u64) -> Failure {
     let text = "The difference between the request's time and the server's is too large.";
     Failure::new(Code::RequestTimeTooSkewed, text)
@@ -82,7 +82,7 @@ pub(super) fn skewed(time: &str, now_ms: u64) -> Failure {
         .with("MaxAllowedSkewMilliseconds", SKEW_MS_MAX.to_string())
 }
 
-/// Of a link whose time is over.
+/// The error for an expired presigned URL.
 pub(super) fn expired(end_ms: u64, now_ms: u64) -> Failure {
     Failure::new(Code::AccessDenied, "Request has expired.")
         .with("Expires", date::iso(end_ms))

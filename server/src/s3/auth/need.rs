@@ -1,5 +1,5 @@
-//! What an operation needs: actions on buckets and objects, each of which must be allowed. The table
-//! is exhaustive: an operation without a line here does not compile.
+//! Maps each operation to the permissions that it requires on buckets and objects. The match is
+//! exhaustive, so an operation without an entry does not compile.
 
 use http::HeaderMap;
 
@@ -25,7 +25,7 @@ pub(in crate::s3) struct Need {
     pub(super) whole: Option<Action>,
 }
 
-/// When it is known what an operation needs.
+/// The permissions of an operation, unless they depend on its body.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::s3) enum Needs {
     /// From the head of the request.
@@ -49,7 +49,8 @@ impl Need {
         Self { key, ..Self::of_bucket(action, bucket) }
     }
 
-    /// The object's version; `of_version` is what the action is called where one is named.
+    /// The permission for an object version. `of_version` is the action required when the request
+    /// names a version.
     pub(in crate::s3) fn of_version(
         [plain, of_version]: [Action; 2],
         bucket: &str,
@@ -71,7 +72,7 @@ impl Need {
         self.bucket.as_deref()
     }
 
-    /// Bucket and key of an object's.
+    /// The bucket and key, if the resource is an object.
     pub(super) fn object(&self) -> Option<(&str, &str)> {
         Some((self.bucket.as_deref()?, self.key.as_deref()?))
     }
@@ -215,7 +216,7 @@ fn copying(request: &Request) -> Result<Vec<Need>, Failure> {
     Ok(needs)
 }
 
-/// What a copy needs of its source, where that turns out to have tags that it takes along.
+/// The permission required on a copy's source if it has tags that are copied.
 pub(in crate::s3) fn of_copied_tags(request: &Request) -> Need {
     let whole = Some(read(request.origin(), GET).action);
     Need { whole, ..read(request.origin(), GET_TAGS) }
@@ -225,7 +226,7 @@ fn read(origin: &Origin, actions: [Action; 2]) -> Need {
     Need::of_version(actions, origin.bucket(), origin.key(), origin.version().as_deref())
 }
 
-/// The needs of writing an object, however it comes.
+/// The permissions required by every kind of object write.
 pub(super) fn putting(bucket: &str, key: &[u8], with_tags: bool, headers: &HeaderMap) -> Vec<Need> {
     let mut needs = vec![Need::of_object(Action::PutObject, bucket, key)];
     if with_tags {

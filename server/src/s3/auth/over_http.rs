@@ -1,4 +1,4 @@
-//! Policies over HTTP. Each test of a known class names the way in which others were got past.
+//! Tests policy enforcement over HTTP. Each test for a known class of bypass names that bypass.
 
 mod conditions;
 mod effects;

@@ -33,7 +33,7 @@ impl Payload {
         Ok(Self::SignedChunks { chain, trailers: form == 1 })
     }
 
-    /// What is no form at all is told before what is wrong with a signature.
+    /// Validates the header's syntax. This error takes precedence over signature errors.
     pub(super) fn check_form(content: &str) -> Result<(), Failure> {
         match SIGNED_CHUNKS.contains(&content) {
             true => Ok(()),
@@ -41,7 +41,7 @@ impl Payload {
         }
     }
 
-    /// The forms that go on without the key that signed the head.
+    /// Parses the payload modes that do not need the request's signing key.
     pub(super) fn without_key(content: &str) -> Result<Self, Failure> {
         match content {
             sigv4::UNSIGNED_PAYLOAD => Ok(Self::Unsigned),
@@ -53,7 +53,7 @@ impl Payload {
                             STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD, \
                             STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD-TRAILER or a valid sha256 value.";
                 Failure::argument("x-amz-content-sha256", other, text)
-                    .with("Reason", "The forms of ECDSA are not implemented.")
+                    .with("Reason", "ECDSA payload signatures are not implemented.")
             }),
         }
     }

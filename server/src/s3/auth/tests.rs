@@ -1,4 +1,4 @@
-//! Requests that must pass, and every way known to us in which others were let in by mistake.
+//! Tests that valid requests are accepted and known authentication bypasses are rejected.
 
 use super::*;
 use crate::s3::testing::{ACCESS, ALICE, CAROL, NOW_MS, SECRET, TIMESTAMP, TestRequest, users};

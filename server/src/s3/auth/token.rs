@@ -1,5 +1,5 @@
-//! Who calls the token service, and whom temporary credentials are made for: whoever signs with the access key of its own, and guests unless a policy
-//! denies it to them.
+//! Authenticates STS callers and decides who gets temporary credentials: users who sign with their
+//! own access key, and federated users unless a policy denies it.
 
 use std::rc::Rc;
 
@@ -18,7 +18,8 @@ pub(in crate::s3) struct TokenCaller {
 }
 
 impl TokenCaller {
-    /// Temporary and further keys make no temporary credentials: these would outlive them.
+    /// Rejects temporary credentials and service accounts, because the new credentials could
+    /// outlive them.
     pub(in crate::s3) fn check_may_assume_role(&self) -> Result<(), Failure> {
         match self.is_own {
             true => Ok(()),
@@ -49,8 +50,8 @@ impl Gate {
     }
 }
 
-/// Fails where a policy of a guest's own denies it credentials that are to be good for so many seconds. Nothing has to
-/// allow them.
+/// Fails if a federated user's policy denies credentials of this duration. No explicit allow is
+/// required.
 pub(in crate::s3) fn check_guest(
     guest: &Guest,
     policies: &[Rc<Policy>],

@@ -1,8 +1,10 @@
-//! Signatures of version 4 that come without `x-amz-content-sha256`, as those of curl before version 8.
+//! Handles version 4 signatures without `x-amz-content-sha256`, as curl before version 8 sends
+//! them.
 //!
-//! They cover the hash of the body; with `curl -T`, that of no body, whatever is sent. The latter is taken as an upload
-//! with `UNSIGNED-PAYLOAD`, which policies see as such, and only where nothing tells it from what that curl sends: a
-//! signature that was meant for an empty body is the same one.
+//! These signatures cover the body's hash, except that `curl -T` always signs the hash of an empty
+//! body. Such an upload is treated as `UNSIGNED-PAYLOAD`, by policies too. It is accepted only if
+//! it looks exactly like that curl's request, because a signature intended for an empty body is
+//! identical.
 
 use http::header::USER_AGENT;
 
@@ -19,8 +21,8 @@ const TOO_LONG: &str =
     "The body is too long for a request of this kind without x-amz-content-sha256.";
 
 impl Gate {
-    /// Whether only the hash of its body, which is not empty, can decide about a head. Fails for all else that is wrong
-    /// with it: its form, time, region or access key.
+    /// Whether verification must wait for the hash of a non-empty body. Fails for any other fault
+    /// in the head: syntax, time, region or access key.
     pub(in crate::s3) fn awaits_hash(
         &self,
         head: &Head<'_>,

@@ -1,5 +1,5 @@
-//! Whose access keys there are: root's, those of users whom a file declares, and those that are kept in the store,
-//! which were looked up for the request that names them.
+//! Resolves access keys to root, to users declared in the users file, or to the stored identity
+//! that was looked up for the request.
 
 use std::rc::Rc;
 
@@ -33,7 +33,7 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// Somebody of the store whom a request says that it comes from. Its signature is still to be verified.
+/// The stored identity that a request claims. Its signature is not verified yet.
 pub(in crate::s3) struct Claimant {
     pub(in crate::s3) access_key: String,
     pub(in crate::s3) subject: Rc<Subject>,
@@ -63,12 +63,13 @@ impl Users {
         Self { root, declared: Rc::new(declared.collect()) }
     }
 
-    /// Whether nobody else can have this access key.
+    /// Whether this access key belongs to root or a declared user.
     pub(super) fn have(&self, access_key: &str) -> bool {
         access_key == self.root.access_key || self.declared.contains_key(access_key)
     }
 
-    /// Whose an access key is, with the secret. Root's name is root's, whatever a file or the store says.
+    /// Returns the owner and secret of an access key. Root takes precedence over the users file and
+    /// the store.
     pub(super) fn find<'a>(
         &'a self,
         access_key: &str,

@@ -1,4 +1,4 @@
-//! Requests that are signed by version 2, as old clients do, and some SDKs when they make links.
+//! Authenticates signature version 2, which old clients use, as do some SDKs for presigned URLs.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -89,7 +89,7 @@ impl Gate {
         if form.fields.iter().any(|(name, _)| PRESIGN_PARAMETERS.contains(&name.as_str())) {
             return Err(Failure::new(
                 Code::InvalidArgument,
-                "The form has fields of signature version 2 and of version 4; use those of one.",
+                "The form mixes fields of signature versions 2 and 4; use only one version.",
             ));
         }
         let (Some(access_key), Some(signature)) =
@@ -118,8 +118,8 @@ impl Gate {
         let is_for_attributes = signed.headers.contains_key("x-amz-object-attributes");
         if is_for_attributes && !signed.target.query.has("attributes") {
             return Err(denied(
-                "What is signed with x-amz-object-attributes is good for ?attributes alone; add that, or sign without \
-                 the header.",
+                "A signature that covers x-amz-object-attributes is valid only with \
+                 ?attributes; add that parameter, or sign without the header.",
             ));
         }
         if signed.verifies(secret, signature) {
@@ -143,8 +143,8 @@ impl Gate {
 /// Were it taken, a link that lists a bucket, or makes one, would read or change what the bucket is set to.
 fn uncovered(subresource: &str) -> Failure {
     denied(format!(
-        "The signature of version 2 leaves out ?{subresource}, and so is that of another request. Use version 4; in \
-         boto3: Config(signature_version='s3v4')."
+        "The version 2 signature does not cover ?{subresource}, so it is not valid for this \
+         request. Use version 4; in boto3: Config(signature_version='s3v4')."
     ))
 }
 
@@ -155,7 +155,7 @@ fn with_hoisted(headers: &HeaderMap, hoisted: &[(String, String)]) -> Result<Hea
     for (name, value) in hoisted {
         let parsed = (name.parse::<HeaderName>(), HeaderValue::from_bytes(value.as_bytes()));
         let (Ok(header), Ok(value)) = parsed else {
-            let text = format!("The parameter {name} is no valid header.");
+            let text = format!("The parameter {name} is not a valid header.");
             return Err(Failure::new(Code::InvalidArgument, text));
         };
         all.entry(header).or_insert(value);

@@ -195,7 +195,7 @@ fn a_trailer_is_checked_and_kept() {
         assert_eq!(outcome(chunked(), body.as_bytes()), Err(error), "{body}");
     }
     let more = text.replace("\r\n\r\n", "\r\nx-amz-checksum-sha1:x\r\n\r\n");
-    let unannounced = Err(SourceError::Trailers("one that was not announced"));
+    let unannounced = Err(SourceError::Trailers("a trailer was not announced"));
     assert_eq!(outcome(chunked(), more.as_bytes()), unannounced);
     let silent = chunked().without("x-amz-trailer");
     assert_eq!(outcome(silent, CHUNKED), unannounced);

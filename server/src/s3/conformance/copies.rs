@@ -1,4 +1,4 @@
-//! CopyObject and UploadPartCopy: what goes along, what is chosen anew, and what may be a source.
+//! Tests CopyObject and UploadPartCopy: inherited and replaced attributes, and valid sources.
 
 use super::{begin, complete};
 use crate::s3::testing::world::{Response, World, bytes, crc32, etag, refused, world};

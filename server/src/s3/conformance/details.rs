@@ -1,4 +1,4 @@
-//! What error documents tell beside code and message: programs go by it.
+//! Tests the additional fields of error documents, which programs rely on.
 
 use super::{begin, complete, content_md5, put_part};
 use crate::s3::testing::world::{Asked, Response, etag, refused, world};

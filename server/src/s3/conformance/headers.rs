@@ -1,4 +1,4 @@
-//! Headers that every operation knows, of requests and of answers.
+//! Tests the request and response headers common to all operations.
 
 use super::begin;
 use crate::s3::request::OWNER_ID;

@@ -1,4 +1,4 @@
-//! Limits: what is just allowed, and what is just too much.
+//! Tests values at and just beyond each limit.
 
 use super::{begin, complete, delete_all, put_part};
 use crate::s3::testing::TestRequest;

@@ -1,4 +1,4 @@
-//! Presigned links, for every verb.
+//! Tests presigned URLs with every HTTP method.
 
 use super::{begin, content_md5, put_part};
 use crate::s3::testing::TestRequest;

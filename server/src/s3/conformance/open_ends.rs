@@ -1,4 +1,4 @@
-//! Uploads that state no length, as of what comes from a pipe.
+//! Tests uploads of unknown length, such as those from a pipe.
 
 use basalt_engine::drive::KEPT_FOR;
 use basalt_engine::seam::Clock;

@@ -1,4 +1,4 @@
-//! Quotas of buckets: what they refuse, and when there is room again.
+//! Tests which requests a bucket quota rejects, and when it accepts them again.
 
 use std::time::Duration;
 

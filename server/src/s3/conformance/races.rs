@@ -1,4 +1,5 @@
-//! Requests about one upload that meet: each is answered by what became of it, and none is told of a conflict.
+//! Tests concurrent requests on one multipart upload. Each reports the upload's outcome, never a
+//! conflict.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! S3's own words, where it has some for what is wrong: clients show them, and programs compare them.
+//! Tests that errors use S3's exact messages, which clients display and programs compare.
 
 use super::{begin, complete, put_part};
 use crate::s3::testing::world::{Asked, Response, World, crc32, etag, refused, world};

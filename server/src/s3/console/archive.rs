@@ -1,7 +1,9 @@
-//! Several objects as one zip, made while the browser takes it: a page on plain HTTP cannot write a stream to a file.
+//! Streams several objects as one zip download, because a page on plain HTTP cannot write a stream
+//! to a file.
 //!
-//! The page names the keys, and each is fetched by a request of its own with the visitor's rights. One that cannot be
-//! read aborts the download: an archive that ends has everything. Only names stay in memory.
+//! The page lists the keys, and each is fetched by a separate request with the user's permissions.
+//! An unreadable object aborts the download, so a finished archive is complete. Only names stay in
+//! memory.
 
 use std::cell::RefCell;
 use std::io::{self, Write};
@@ -146,7 +148,7 @@ impl<M: Mailbox, R: Runtime> Archive<M, R> {
                 _ => break,
             }
         }
-        Err(io::Error::other("an object of an archive cannot be read"))
+        Err(io::Error::other("zip download aborted: an object cannot be read"))
     }
 }
 

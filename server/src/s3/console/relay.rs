@@ -1,9 +1,10 @@
-//! Requests of pages to the S3 and admin APIs. Each is signed with the visitor's own key and handed to the function
-//! that takes requests from the network, as coming from the browser's address: it is verified, authorised, counted
-//! and audited like any other.
+//! Relays requests from console pages to the S3 and admin APIs. Each is signed with the user's key
+//! and enters the normal request path with the browser's address, so it is authenticated,
+//! authorized, counted and audited like any other.
 //!
-//! The target stands in the parameter `to`, since browsers would resolve `..` in a path, and keys may hold it. Headers
-//! pass by name, both ways. What an object says of its own type never reaches a browser as that header.
+//! The target is passed in the `to` parameter, because keys may contain `..`, which browsers would
+//! resolve in a path. Only listed headers pass in either direction. An object's stored content type
+//! never reaches the browser as Content-Type.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -92,7 +93,7 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         to.and_then(|to| to.parse().ok()).ok_or_else(|| unclear("target"))
     }
 
-    /// The one way from the console to the store.
+    /// Signs and serves a request. This is the console's only path to the store.
     pub(super) async fn ask<B: Body<Data = Bytes> + Unpin>(
         &self,
         visitor: &Visitor,
@@ -150,5 +151,8 @@ fn passed(headers: &HeaderMap, called: impl Fn(&str) -> Option<String>) -> Heade
 }
 
 fn fault(error: impl std::fmt::Display) -> Failure {
-    Failure::new(Code::InternalError, format!("A body could not be sealed or opened: {error}."))
+    Failure::new(
+        Code::InternalError,
+        format!("An admin API body could not be encrypted or decrypted: {error}."),
+    )
 }

@@ -1,4 +1,5 @@
-//! Answers of the console, and what browsers are told that they may do with them. Each passes [`finish`].
+//! Builds console responses and their browser security headers. Every response passes through
+//! [`finish`].
 
 use std::io;
 use std::pin::Pin;
@@ -64,7 +65,7 @@ impl Content {
         Self { pieces: pieces.boxed_local(), left, ended: None }
     }
 
-    /// What S3 has answered.
+    /// Wraps the body of an S3 response.
     pub(super) fn of(body: impl Body<Data = Bytes, Error = Broken> + 'static) -> Self {
         let (left, mut body) = (body.size_hint().exact(), Box::pin(body));
         let frames = stream::poll_fn(move |task| body.as_mut().poll_frame(task));
@@ -162,13 +163,14 @@ pub(super) fn refusal_of_s3(failure: &Failure, path: &str) -> Reply {
     whole(failure.code.status(), "application/xml", failure.document(path, "", ""))
 }
 
-/// S3 never answers with this status, so pages can tell it from a right that is lacking.
+/// The response for a missing session. S3 never uses its status, so pages can distinguish it from a
+/// denied permission.
 pub(super) fn no_session() -> Reply {
     let document = json!({ "Code": "NoSession", "Message": "The session has ended." });
     whole(StatusCode::UNAUTHORIZED, "application/json", document.to_string())
 }
 
-/// Browsers save it, and do not show it as a page.
+/// Marks the response as a download.
 pub(super) fn attach(reply: &mut Reply, name: &str) {
     set(reply, CONTENT_DISPOSITION, &format!("attachment; filename*=UTF-8''{}", encoded(name)));
 }

@@ -1,5 +1,5 @@
-//! Sessions begin, are recognised and end here. The secret of a session is looked up anew for every request, where
-//! that of a signed request is.
+//! Creates, verifies and ends console sessions. A session's secret is looked up on every request,
+//! in the same way as for a signed request.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -32,7 +32,7 @@ const REFUSAL_TAKES: Duration = Duration::from_millis(500);
 /// Root signs in also while the drives that know the providers do not answer.
 const PROVIDERS_PATIENCE: Duration = Duration::from_secs(2);
 
-/// What somebody signs in with.
+/// The credentials presented at sign-in.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Shown {
@@ -42,7 +42,8 @@ enum Shown {
     Code { attempt: String, query: String },
 }
 
-/// Who a visitor is to the admin API. Pages leave out by it what would be refused.
+/// The user's admin API identity and permissions. Pages use them to hide actions that would be
+/// denied.
 pub(super) struct Standing {
     name: String,
     /// It is a user that the store keeps, and has signed in with that one's own secret.
@@ -97,7 +98,7 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         Ok(user.is_some_and(|user| began_ms <= user.revoked_ms))
     }
 
-    /// Who is signed in, or else by what one can.
+    /// Returns the signed-in user, or else the available sign-in methods.
     pub(super) async fn tell_session(&self, page: &PageToken) -> Result<Reply, Failure> {
         // Where it cannot be looked up, root at least can sign in.
         let Ok(Some(visitor)) = self.visitor(page).await else {
@@ -157,7 +158,7 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         let (telling, told) = futures_channel::oneshot::channel();
         // Who hangs up is accounted for all the same, and shortens no wait that follows a wrong password.
         runtime.spawn(async move { drop(telling.send(self.judge(&page, shown).await)) });
-        told.await.map_err(|_| Failure::new(Code::InternalError, "The sign-in was broken off."))?
+        told.await.map_err(|_| Failure::new(Code::InternalError, "The sign-in was interrupted."))?
     }
 
     async fn judge(&self, page: &PageToken, shown: Shown) -> Result<Reply, Failure> {
@@ -228,7 +229,8 @@ impl<M: Mailbox, R: Runtime> Visit<M, R> {
         traced.ends(0, 0);
     }
 
-    /// Where the operator has given the console no address, providers know that of S3 alone, which sends browsers on.
+    /// Redirects to an identity provider. Without a configured console URL, providers know only the
+    /// S3 address, which forwards returning browsers.
     pub(super) async fn send_to_provider(&self, page: &PageToken) -> Result<Reply, Failure> {
         let site = &self.console.site;
         let base = match (site.public_url(), site.named) {

@@ -1,4 +1,4 @@
-//! Signing for whoever has a session, as a client of S3 would: headers and links, by version 4.
+//! Signs requests and presigns URLs for a console user with signature version 4.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -18,7 +18,7 @@ use crate::s3::{Server, date, encoded};
 const OWN_HOST: &str = "console";
 const LINK_SECONDS_MAX: u64 = 7 * 24 * 3600;
 
-/// Somebody whose session was verified.
+/// A user with a verified console session.
 pub(super) struct Visitor {
     pub(super) session: Session,
     pub(super) secret: Secret,
@@ -52,7 +52,8 @@ impl Visitor {
         Ok(())
     }
 
-    /// A link by which anybody gets the object `uri` from the endpoint `base`, and when it ends.
+    /// Returns a presigned GET URL for the object `uri` at the endpoint `base`, and its expiry
+    /// time.
     pub(super) fn link<M: Mailbox, R: Runtime>(
         &self,
         base: &str,

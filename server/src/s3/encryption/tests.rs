@@ -1,4 +1,4 @@
-//! Encryption over HTTP: what comes back, to whom, and what the drives have.
+//! Tests encryption over HTTP: responses, access to plaintext, and the bytes on the drives.
 
 use std::time::Duration;
 

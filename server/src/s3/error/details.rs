@@ -1,5 +1,5 @@
-//! The fields that S3's error documents hold beside code and message. Programs read them: the size of
-//! an empty object from InvalidRange, the region to sign for, what a condition was about.
+//! Adds the code-specific fields of S3 error documents. Programs read them, for example the object
+//! size from InvalidRange, the signing region, or the failed condition.
 
 use std::borrow::Cow;
 
@@ -9,7 +9,8 @@ use super::{Code, Failure};
 use crate::s3::target::Target;
 
 impl Failure {
-    /// In words of S3's, of which the code has several; `reason` is what exactly is wrong.
+    /// Creates an error with one of S3's several messages for the code. `reason` is the specific
+    /// cause.
     pub(in crate::s3) fn told(
         code: Code,
         text: impl Into<Cow<'static, str>>,
@@ -18,7 +19,7 @@ impl Failure {
         Self::new(code, text).with("Reason", reason)
     }
 
-    /// Of an argument (a header, a parameter, an element) that has this value.
+    /// Creates an error for the value of a header, parameter or element.
     pub(in crate::s3) fn argument(
         name: &str,
         value: impl Into<String>,
@@ -29,7 +30,7 @@ impl Failure {
             .with("ArgumentValue", value)
     }
 
-    /// Of something that is larger than it may be.
+    /// Creates an error for an exceeded size limit.
     pub(in crate::s3) fn too_large(
         code: Code,
         size: u64,
@@ -42,7 +43,7 @@ impl Failure {
             .with("MaxSizeAllowed", size_max.to_string())
     }
 
-    /// With a field; one that is there already stays.
+    /// Adds a field unless it is already set.
     pub(in crate::s3) fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
         if self.detail(name).is_none() {
             self.details.push((name, value.into()));
@@ -54,7 +55,7 @@ impl Failure {
         self.details.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_str())
     }
 
-    /// With what the code's document repeats of the request.
+    /// Adds the request fields that S3 echoes for this code.
     pub(in crate::s3) fn of_request(self, method: &Method, target: &Target) -> Self {
         let bucket = target.bucket.as_deref().unwrap_or_default();
         let key = || String::from_utf8_lossy(target.key.as_deref().unwrap_or_default());

@@ -1,6 +1,7 @@
-//! The rules of a bucket in the store: put, told, and remembered for a moment.
+//! Stores, returns and caches a bucket's notification rules.
 //!
-//! A core goes by what it has read for [`FRESH`], and a change is answered that much later: then it binds everywhere.
+//! Each core caches rules for [`FRESH`]. A change waits that long before it returns, so it is then
+//! in force everywhere.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,7 +32,7 @@ const BUCKETS_REMEMBERED_MAX: usize = 10_000;
 /// For so long after a read has failed nobody waits for the next, who has rules to go by.
 const FAILING: Duration = Duration::from_secs(10);
 
-/// What a core knows of the rules of one bucket.
+/// One core's cached rules for a bucket.
 #[derive(Clone)]
 pub(super) struct Remembered {
     /// When the last read began. All who come while that is fresh share its answer.
@@ -62,7 +63,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer::empty(StatusCode::OK))
     }
 
-    /// Without rules whose target is gone: clients put back what they were told, and would be refused for those.
+    /// Returns the configuration without rules whose target no longer exists. Clients write back
+    /// what they read, and those rules would be rejected.
     pub(in crate::s3) async fn notification(&self, bucket: &str) -> object::Result<String> {
         let mut rules = self.kept_rules(bucket).await?;
         if !rules.is_empty() {
@@ -85,7 +87,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if kept.is_none() && before.is_none() {
             return Ok(());
         }
-        self.store().require_all_upgraded("a rule for events").await?;
+        self.store().require_all_upgraded("an event notification rule").await?;
         self.store().set_bucket_setting(bucket, SETTING, kept).await?;
         self.inner.runtime.sleep(FRESH).await;
         Ok(())
@@ -94,14 +96,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Fails while this core does not know the stored targets.
     async fn require_targets(&self) -> object::Result<()> {
         self.inner.settings.await_first_look().await;
-        let (set, action) = (SYSTEM_SET, "tell the targets of events");
+        let (set, action) = (SYSTEM_SET, "read the notification targets");
         match self.inner.settings.are_unread() {
             true => Err(object::Error::Unavailable { set, action, short_by: 1 }),
             false => Ok(()),
         }
     }
 
-    /// While drives do not tell them, those that were read last hold.
+    /// Returns the bucket's rules, or the last known rules while the drives cannot be read.
     pub(super) async fn recent_rules(&self, bucket: &str) -> Result<Rc<Rules>, Failure> {
         let now = self.inner.runtime.now();
         let known = self.inner.events.rules.borrow().get(bucket).cloned();
@@ -145,7 +147,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         known
     }
 
-    /// After the deletion of a bucket: so that the next one of its name does not go by its rules.
+    /// Waits for a deleted bucket's cached rules to expire, so that a new bucket of that name does
+    /// not use them.
     pub(in crate::s3) async fn outlast_rules(&self, request: &Request) {
         if request.occasion.rules.as_ref().is_some_and(|rules| !rules.is_empty()) {
             self.inner.runtime.sleep(FRESH).await;
@@ -157,7 +160,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let Some(kept) = kept else { return Ok(Rules::default()) };
         Ok(Rules::parse(&kept, None, &|_| true).unwrap_or_else(|failure| {
             let reason = failure.message;
-            tracing::error!(bucket, %reason, "rules for events have no effect: put them again");
+            tracing::error!(bucket, %reason, "stored notification rules cannot be parsed and are ignored; set them again");
             Rules::default()
         }))
     }

@@ -1,7 +1,7 @@
-//! `GET ?events=…`: an answer that goes on, with the events of all nodes, a line each.
+//! Handles `GET ?events=…`, which streams the events of all nodes, one per line.
 //!
-//! Invariant: nothing is sent unless the request, decided anew after the events were gathered, is still allowed; and
-//! nothing of a bucket to which its sender may not listen.
+//! Invariant: the request is authorized again after events are collected and before they are sent.
+//! Events of buckets that the caller may not listen to are never sent.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -28,10 +28,10 @@ use crate::s3::request::Request;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// No connection is silent for longer, whatever `ping` says.
 const PING_SECONDS_MAX: u64 = 10;
-/// Of one core: each of them asks all cores of all nodes.
+/// Maximum listeners per core. Each listener polls every core of every node.
 pub(super) const LISTENERS_MAX: usize = 64;
 
-/// What it takes, beside its target, to verify a listener's request again.
+/// The data needed, besides the target, to authenticate a listener again.
 pub(in crate::s3) struct Signed {
     headers: HeaderMap,
     body_sha256: Option<String>,
@@ -39,7 +39,7 @@ pub(in crate::s3) struct Signed {
 }
 
 impl Signed {
-    /// `None` where the head is no listener's.
+    /// Returns `None` unless this is a listen request.
     pub(in crate::s3) fn of(head: &Head<'_>, arrival: Arrival) -> Option<Box<Self>> {
         head.target.query.has("events").then(|| {
             let body_sha256 = head.body_sha256.map(str::to_owned);
@@ -174,7 +174,7 @@ fn interest(request: &Request) -> Result<Interest, Failure> {
 fn ping(request: &Request) -> Result<(Duration, &'static str), Failure> {
     let Some(text) = request.parameter("ping") else { return Ok((Duration::from_secs(1), " ")) };
     let seconds = parse_decimal(text).filter(|seconds| *seconds > 0);
-    let wrong = || Failure::argument("ping", text, "ping is a number of seconds, from 1 on.");
+    let wrong = || Failure::argument("ping", text, "ping must be a number of seconds, at least 1.");
     let seconds = seconds.ok_or_else(wrong)?.min(PING_SECONDS_MAX);
     Ok((Duration::from_secs(seconds), "{\"Records\":null}\n"))
 }

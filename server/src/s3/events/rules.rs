@@ -41,7 +41,7 @@ impl Rules {
         }
         root.allow(&[RULE])?;
         if root.children.len() > RULES_MAX {
-            return Err(malformed(&format!("it may hold {RULES_MAX} rules")));
+            return Err(malformed(&format!("it may hold at most {RULES_MAX} rules")));
         }
         let mut rules = Vec::new();
         for element in &root.children {

@@ -1,7 +1,7 @@
-//! Lifecycle rules as XML.
+//! Parses and writes lifecycle rules as XML.
 //!
-//! Invariant: nothing in a rule is passed over. An element that is unknown, repeated or misplaced may be the one that was
-//! to keep objects from being deleted, so it fails the whole document.
+//! Invariant: no part of a rule is ignored. An unknown, repeated or misplaced element may have been
+//! meant to prevent deletions, so it fails the whole document.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -41,7 +41,7 @@ pub(super) fn parse(document: &[u8]) -> Result<(Rules, Vec<Spelling>), Failure> 
     // MinIO exports when its rules were changed.
     root.allow_only(&["ExpiryUpdatedAt"], &["Rule"])?;
     if !(1..=RULES_MAX).contains(&root.all("Rule").count()) {
-        return invalid(format!("A lifecycle configuration has 1 to {RULES_MAX} rules."));
+        return invalid(format!("A lifecycle configuration must have 1 to {RULES_MAX} rules."));
     }
     let rules = root.all("Rule").map(rule).collect::<Result<Vec<_>, _>>()?;
     let mut ids = BTreeSet::new();
@@ -80,7 +80,7 @@ fn rule(element: &Element) -> Result<Rule, Failure> {
             .transpose()?,
     };
     if rule.id.chars().count() > ID_CHARACTERS_MAX {
-        return invalid(format!("The ID of a rule has at most {ID_CHARACTERS_MAX} characters."));
+        return invalid(format!("A rule ID may have at most {ID_CHARACTERS_MAX} characters."));
     }
     if ACTIONS.iter().all(|name| element.child(name).is_none()) {
         return invalid("At least one action needs to be specified in a rule");
@@ -103,7 +103,7 @@ fn filter(rule: &Element) -> Result<Filter, Failure> {
     // minio-go writes an empty filter beside the prefix of a rule.
     if let Some(prefix) = bare.filter(|prefix| !prefix.is_empty()) {
         if !filter.prefix.is_empty() || !filter.is_of_keys_alone() {
-            return Err(malformed("a Rule has either a Prefix or a Filter"));
+            return Err(malformed("a Rule must have either a Prefix or a Filter"));
         }
         filter = Filter { prefix: prefix.to_owned(), is_bare: true, ..filter };
     }
@@ -148,7 +148,8 @@ fn expiration(element: &Element) -> Result<Expiration, Failure> {
         (None, Some(text), None | Some(false), false) => midnight(text).map(Expiration::DateMs),
         (None, None, Some(goes), false) => Ok(Expiration::LoneMarker(goes)),
         _ => invalid(format!(
-            "Expiration has one of Days, Date and {LONE_MARKER}; {ALL_VERSIONS} needs Days."
+            "Expiration must have one of Days, Date and {LONE_MARKER}; {ALL_VERSIONS} needs \
+             Days."
         )),
     }
 }
@@ -167,7 +168,7 @@ fn transition(element: &Element) -> Result<Transition, Failure> {
         // minio-go leaves out days that are zero.
         (days, None) => When::Days(days.unwrap_or(0)),
         (None | Some(0), Some(text)) => When::DateMs(midnight(text)?),
-        _ => return invalid("Transition has either Days or a Date."),
+        _ => return invalid("Transition must have either Days or a Date."),
     };
     Ok(Transition { when, tier: tier(element)? })
 }

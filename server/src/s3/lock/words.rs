@@ -1,5 +1,5 @@
-//! Object lock in headers and documents. What is not understood is refused: passed over, it would leave a version
-//! unprotected whose writer believes otherwise.
+//! Parses and writes object lock headers and documents. Unrecognized input is rejected, because
+//! ignoring it would leave a version unprotected without the client's knowledge.
 
 use basalt_engine::record::{Retention, RetentionMode};
 use http::{HeaderMap, HeaderName};
@@ -17,7 +17,7 @@ pub(in crate::s3) const HOLD: HeaderName = HeaderName::from_static("x-amz-object
 const DAYS_MAX: u16 = 36_500;
 const YEARS_MAX: u16 = 100;
 
-/// What a request says of the protection of a version.
+/// The retention and legal hold that a request specifies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(in crate::s3) struct Asked {
     pub(in crate::s3) retention: Option<Retention>,
@@ -75,7 +75,9 @@ pub(in crate::s3) fn of_new_bucket(headers: &HeaderMap) -> Result<Option<Lock>, 
     match headers.get(name).map(|value| value.as_bytes().to_ascii_lowercase()).as_deref() {
         None | Some(b"" | b"false") => Ok(None),
         Some(b"true") => Ok(Some(Lock::default())),
-        Some(_) => Err(Failure::new(Code::InvalidRequest, format!("{name} is true or false."))),
+        Some(_) => {
+            Err(Failure::new(Code::InvalidRequest, format!("{name} must be true or false.")))
+        }
     }
 }
 
@@ -155,8 +157,7 @@ pub(super) fn parse_retention(document: &[u8]) -> Result<Asked, Failure> {
         return Ok(Asked::default());
     }
     let until_ms = until.and_then(date::parse_iso);
-    let until_ms =
-        until_ms.ok_or_else(|| malformed("RetainUntilDate must be a date of ISO 8601"))?;
+    let until_ms = until_ms.ok_or_else(|| malformed("RetainUntilDate must be an ISO 8601 date"))?;
     Ok(Asked { retention: Some(Retention { mode: parse_mode(mode)?, until_ms }), is_held: None })
 }
 

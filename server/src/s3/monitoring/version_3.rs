@@ -1,5 +1,5 @@
-//! Metrics below `/minio/metrics/v3`: the figures of the pages of version 2, in the groups and by the names that MinIO
-//! gives them there. A path asks for all groups below it, and a group's names begin with its path.
+//! Serves `/minio/metrics/v3`: the version 2 metrics under MinIO's version 3 groups and names. A
+//! path selects all groups below it, and a group's metric names begin with its path.
 
 use std::fmt::Write;
 
@@ -11,8 +11,8 @@ use crate::admin::Question;
 use crate::s3::Server;
 use crate::s3::error::Failure;
 
-/// A name of version 2 behind `minio_`, and what follows the group's path in its place. One that ends in `_` stands for
-/// all that begin so. The first that fits counts.
+/// Maps a version 2 name (after `minio_`) to its name after the group's path. A name that ends in
+/// `_` matches as a prefix. The first match applies.
 type Renaming = (&'static str, &'static str);
 
 const GROUPS: [(&str, MetricsPage, &[Renaming]); 16] = [
@@ -110,7 +110,7 @@ const CONFIG: &str = "/cluster/config";
 /// Groups of which nothing is counted here. They are empty, so that a scrape of them is no alarm.
 const EMPTY: [&str; 4] = ["/bucket/replication", "/cluster/iam", "/debug/go", "/replication"];
 
-/// Those below a path; of one bucket, where it ends in one.
+/// The metric groups under a path, limited to one bucket if the path ends in a bucket name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::s3) struct Groups<'a> {
     path: &'a str,

@@ -1,5 +1,5 @@
-//! What a request asks for in vain: subresources and headers that mean something and are not there, versions and parts
-//! where an operation has none.
+//! Rejects unsupported subresources and headers, and version IDs or part numbers on operations that
+//! take none.
 
 use http::{HeaderMap, Method};
 
@@ -55,9 +55,9 @@ const HEADERS_NOT_IMPLEMENTED: [&str; 13] = [
 const LATER_SUBRESOURCES: [&str; 6] =
     ["abac", "annotation", "annotations", "lambdaArn", "metadataConfiguration", "renameObject"];
 
-/// A bare parameter that nobody knows is a subresource of later days: passed over, a request for it would
-/// get the bucket or object itself, and one to change it would change or remove that. Only pages that read an
-/// object put something bare behind its address that means nothing: `?download`, or a number for caches.
+/// Rejects an unknown parameter without a value, which may be a newer subresource. Ignoring it
+/// would read, change or delete the bucket or object itself. Object reads are exempt, because web
+/// pages append `?download` or a cache-busting number.
 pub(super) fn refuse_unknown_subresource(
     method: &Method,
     is_object: bool,
@@ -95,7 +95,7 @@ pub(in crate::s3) fn refuse_headers(headers: &HeaderMap) -> Result<(), Failure> 
     }
 }
 
-/// MinIO reads and lists what is inside a zip where this header says so; passed over, the zip would seem empty.
+/// Rejects MinIO's header for reading inside a zip. Ignoring it would make the zip appear empty.
 pub(super) fn refuse_look_into_zip(
     method: &Method,
     target: &Target,
@@ -112,7 +112,7 @@ pub(super) fn refuse_look_into_zip(
     }
 }
 
-/// A version is named in the right form, and to an operation that is about one.
+/// Checks that a version ID is well formed and that the operation accepts one.
 pub(super) fn check_version(operation: Operation, query: &Query) -> Result<(), Failure> {
     let Some(name) = query.get("versionId") else { return Ok(()) };
     parse_name(name)?;
@@ -134,8 +134,8 @@ pub(super) fn check_version(operation: Operation, query: &Query) -> Result<(), F
     }
 }
 
-/// The number of a part goes with the upload that it belongs to: without one the object itself would be written, or
-/// removed.
+/// Rejects a part number without an upload ID, which would otherwise write or delete the object
+/// itself.
 pub(super) fn check_part(operation: Operation, query: &Query) -> Result<(), Failure> {
     match (operation, query.get("partNumber")) {
         (Operation::PutObject | Operation::CopyObject | Operation::DeleteObject, Some(number)) => {

@@ -1,4 +1,4 @@
-//! Forms over HTTP.
+//! Tests POST uploads over HTTP.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -1,5 +1,5 @@
-//! Replication rules as XML, read and written. What is not honoured is refused by its name: passed over, it would leave
-//! somebody believing in a copy that is not made.
+//! Parses and writes replication rules as XML. Unsupported elements are rejected by name, so that
+//! users do not rely on a copy that is never made.
 
 use crate::object::Tags;
 use crate::replication::{Rule, Rules, SITE_RULE_PREFIX, TargetId};
@@ -64,11 +64,12 @@ fn rule(rule: &Element) -> Result<Rule, Failure> {
     rule.allow_only(&known, &[])?;
     let id = rule.leaf("ID")?.unwrap_or_default().to_owned();
     if id.chars().count() > ID_CHARACTERS_MAX {
-        return Err(malformed("the ID of a rule has 255 characters at most"));
+        return Err(malformed("a rule ID may have 255 characters at most"));
     }
     if id.starts_with(SITE_RULE_PREFIX) {
         return Err(invalid(format!(
-            "IDs that begin with {SITE_RULE_PREFIX} are for the rules of sites; choose another."
+            "IDs that begin with {SITE_RULE_PREFIX} are reserved for site replication; choose \
+             another."
         )));
     }
     let priority = rule.word("Priority")?.map_or(Ok(0), str::parse);
@@ -81,7 +82,7 @@ fn rule(rule: &Element) -> Result<Rule, Failure> {
     })?;
     let class = destination.word("StorageClass")?;
     if class.is_some_and(|class| !["STANDARD", "REDUCED_REDUNDANCY"].contains(&class)) {
-        let text = "The StorageClass of a destination is STANDARD or REDUCED_REDUNDANCY.";
+        let text = "The StorageClass of a destination must be STANDARD or REDUCED_REDUNDANCY.";
         return Err(Failure::new(Code::InvalidStorageClass, text));
     }
     let criteria = rule.child("SourceSelectionCriteria");
@@ -90,7 +91,7 @@ fn rule(rule: &Element) -> Result<Rule, Failure> {
     Ok(Rule {
         id,
         is_enabled: status(rule)?.ok_or_else(|| malformed("a rule without a Status"))?,
-        priority: priority.map_err(|_| malformed("Priority must be a number from 0 on"))?,
+        priority: priority.map_err(|_| malformed("Priority must be a non-negative integer"))?,
         prefix,
         tags,
         arn: arn.to_owned(),
@@ -150,7 +151,7 @@ fn filter(rule: &Element) -> Result<(String, Tags), Failure> {
             match (tag.leaf("Key")?.unwrap_or_default(), tag.leaf("Value")?.unwrap_or_default()) {
                 ("", "") => {}
                 (key, _) if key.is_empty() || tags.iter().any(|(other, _)| other == key) => {
-                    return Err(malformed("each tag of a filter needs a key of its own"));
+                    return Err(malformed("each tag of a filter needs a unique key"));
                 }
                 (key, value) => tags.push((key.to_owned(), value.to_owned())),
             }

@@ -1,5 +1,6 @@
-//! What has been sent to each target of a bucket, and how that went. Who sends adds it to a setting of the bucket now
-//! and then, so every node tells the same. Figures are only shown: those of a sender's last moments may be lost.
+//! Keeps replication statistics for each target of a bucket. Senders periodically add them to a
+//! bucket setting, so every node reports the same values. They are informational: a sender's latest
+//! counts may be lost.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,7 @@ impl Amount {
     }
 }
 
-/// Versions that have arrived at a target, and tries that have failed.
+/// Counts of replicated versions and failed attempts.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Replicated {
     pub sent: Amount,
@@ -45,7 +46,7 @@ impl Replicated {
     }
 }
 
-/// An amount since a moment that is no longer ago than a span.
+/// An amount accumulated within a bounded time window.
 #[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
 struct Recent {
     since_ms: u64,
@@ -70,7 +71,7 @@ pub(super) struct Figures {
     down_before_ms: u64,
 }
 
-/// What a sender has not written down yet.
+/// Statistics that the sender has not stored yet.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Unwritten {
     pub(super) replicated: Replicated,
@@ -142,7 +143,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.store().set_bucket_setting(bucket, SETTING, Some(stored.into())).await
     }
 
-    /// In the JSON of that `version` of MinIO's.
+    /// Returns the statistics in the given `version` of MinIO's JSON format.
     pub(super) async fn replication_metrics(
         &self,
         bucket: &Bucket,

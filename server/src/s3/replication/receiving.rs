@@ -1,8 +1,8 @@
-//! What another store sends as replication: versions, delete markers, removals, and other tags or protection of a
-//! version, in the requests that MinIO makes of these.
+//! Receives replication requests in MinIO's format: versions, delete markers, deletes, and changes
+//! to tags, retention or legal hold.
 //!
-//! Invariant: such a request needs all that it would need of a client, and the right to replicate beside. Nothing of it
-//! gives way to a retention.
+//! Invariant: a replication request requires the ordinary permissions of its operation and the
+//! replication permission. It never bypasses retention.
 
 use basalt_engine::record::GivenId;
 use basalt_engine::seam::Runtime;
@@ -32,12 +32,12 @@ use crate::s3::watch::Watch;
 use crate::s3::xml::Writer;
 use crate::s3::{Server, attributes, date, tagging};
 
-/// Makes a request one of replication, whatever its value.
+/// Marks a replication request, whatever its value.
 pub(super) const REQUEST: &str = "x-minio-source-replication-request";
 pub(super) const STATUS: &str = "x-amz-replication-status";
 pub(super) const REPLICA: &str = "REPLICA";
 pub(super) const MODIFIED: &str = "x-minio-source-mtime";
-/// With `false`: it is asked of this store alone. MinIO would look for a version at its own targets.
+/// With the value `false`, stops MinIO from looking for the version on its own targets.
 pub(super) const QUESTION: &str = "x-minio-source-proxy-request";
 pub(super) const MARKER: &str = "x-minio-source-deletemarker";
 /// What such a request may say, and no other. An ETag is made of the bytes that come, and changes count as they come.
@@ -57,12 +57,12 @@ pub(in crate::s3) fn is_replication(headers: &HeaderMap) -> bool {
     headers.contains_key(REQUEST)
 }
 
-/// Whether a deletion brings a delete marker. The version that it names is that one.
+/// Whether a delete request replicates a delete marker. Its version ID is then the marker's.
 pub(in crate::s3) fn is_marker(request: &Request) -> bool {
     request.header(MARKER) == Some("true")
 }
 
-/// The headers of a request without those that it has for being one of replication.
+/// The request headers without the replication headers.
 pub(in crate::s3) fn other_headers(headers: &HeaderMap) -> HeaderMap {
     let mut others = headers.clone();
     for name in OWN_HEADERS {
@@ -77,7 +77,8 @@ pub(in crate::s3) fn names_version(operation: Operation) -> bool {
     matches!(operation, O::PutObject | O::CopyObject | O::CreateUpload | O::DeleteObject)
 }
 
-/// What a request needs for being one of replication. Fails unless that can be.
+/// The additional permission that a replication request requires. Fails if the request is not valid
+/// as replication.
 pub(in crate::s3) fn need(request: &Request) -> Result<Option<Need>, Failure> {
     if !is_replication(&request.headers) {
         return Ok(None);
@@ -86,17 +87,22 @@ pub(in crate::s3) fn need(request: &Request) -> Result<Option<Need>, Failure> {
         Operation::DeleteObject => Action::ReplicateDelete,
         Operation::PutPart | Operation::CompleteUpload => Action::ReplicateObject,
         operation if names_version(operation) => Action::ReplicateObject,
-        other => return Err(Failure::not_implemented(&format!("{} as replication", other.name()))),
+        other => {
+            return Err(Failure::not_implemented(&format!(
+                "{} as a replication request",
+                other.name()
+            )));
+        }
     };
     // A signature has to cover this header, and need not cover those of MinIO.
     let is_whole =
         request.header(STATUS) == Some(REPLICA) && request.parameter("versionId").is_some();
     if names_version(request.operation) && !is_whole {
-        let text = format!("A request of replication needs a versionId, and {STATUS}: {REPLICA}.");
+        let text = format!("A replication request needs a versionId and {STATUS}: {REPLICA}.");
         return Err(Failure::new(Code::InvalidRequest, text));
     }
     if ["if-match", "if-none-match", FORCE].iter().any(|name| request.headers.contains_key(*name)) {
-        return Err(Failure::not_implemented("Replication on a condition, or by force,"));
+        return Err(Failure::not_implemented("A conditional or forced replication request"));
     }
     Ok(Some(Need::of_object(action, request.bucket(), request.key())))
 }
@@ -113,7 +119,7 @@ fn id_of(request: &Request, name: VersionName, telling: &str) -> GivenId {
     GivenId::new(name.as_bytes()).expect("no name is longer")
 }
 
-/// The id of the version that a request is about, if it is one of replication.
+/// The source version ID of a replication request.
 pub(in crate::s3) fn original_id(request: &Request) -> Result<Option<GivenId>, Failure> {
     let name = version_asked(request)?.filter(|_| is_replication(&request.headers));
     // The beginning of an upload tells no time.
@@ -131,7 +137,7 @@ fn amendment(request: &Request) -> Result<Amendment, Failure> {
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// When the original was written, if the request is one of replication.
+    /// The source modification time of a replication request.
     pub(in crate::s3) fn original_ms(&self, request: &Request) -> Result<Option<u64>, Failure> {
         if !is_replication(&request.headers) {
             return Ok(None);
@@ -139,7 +145,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let (said, now_ms) =
             (request.header(MODIFIED).unwrap_or_default(), self.inner.runtime.wall().0);
         let modified_ms = date::parse_iso(said).filter(|said| *said <= now_ms + AHEAD_MS_MAX);
-        let text = "A replica needs the time of its original, in ISO 8601 and not in the future; are both clocks set?";
+        let text = "A replica needs the modification time of its source version, in ISO 8601 \
+            and not in the future; check the clocks of both servers.";
         modified_ms.map(Some).ok_or_else(|| Failure::argument(MODIFIED, said, text))
     }
 
@@ -184,8 +191,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer)
     }
 
-    /// Before a HEAD by which a sender asks whether a version is here. If so, it is not sent again; and its first arrival may
-    /// have ended before the latest version was current again.
+    /// Runs before a sender's HEAD for a version. A version that exists is not sent again, but its
+    /// first delivery may have been interrupted before the latest version was made current again.
     pub(in crate::s3) async fn receive_question(&self, request: &Request) -> Result<(), Failure> {
         if request.header(QUESTION) == Some("false") {
             Box::pin(self.store().make_latest_current(request.bucket(), request.key())).await?;
@@ -204,7 +211,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(self.store().head(bucket, key, VersionName::parse(id.as_str())).await?)
     }
 
-    /// A copy of a version onto itself.
+    /// Applies a replicated metadata change, which arrives as a copy of a version onto itself.
     pub(in crate::s3) async fn receive_amendment(
         &self,
         request: &Request,
@@ -213,7 +220,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let is_itself = (origin.bucket(), origin.key()) == (request.bucket(), request.key())
             && origin.version().as_deref() == request.parameter("versionId");
         if !is_itself {
-            return Err(Failure::not_implemented("A copy of another version as replication"));
+            return Err(Failure::not_implemented(
+                "A replication request that copies a different version",
+            ));
         }
         let id =
             original_id(request)?.expect("it is a request of replication that names a version");

@@ -1,8 +1,9 @@
-//! Who sends what is owed, and when: it goes round what drives have pending, works on several keys at a time, and lets
-//! what has failed wait longer each time.
+//! Schedules pending replication. The sender cycles through the drives' pending entries, works on
+//! several keys at once, and retries failures with increasing backoff.
 //!
-//! Invariants: one key is worked on by one task, oldest version first, and no target is sent a version while it lacks an
-//! older one that it is owed. Nothing is kept here but pauses and figures: a sender may end at any moment.
+//! Invariants: one task handles each key, oldest version first. A version is not sent to a target
+//! while an older one is pending for it. The sender holds only backoff state and statistics, so it
+//! may stop at any time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +43,7 @@ const TOLD_EVERY: Duration = Duration::from_secs(3600);
 /// A removal that has not happened after this was refused, or its request has failed.
 const REMOVAL_TAKES_MS: u64 = 3600 * 1000;
 
-/// A wait that grows.
+/// An increasing retry delay.
 #[derive(Clone, Copy)]
 struct Pause {
     length: Duration,
@@ -56,7 +57,7 @@ impl Pause {
     }
 }
 
-/// What is known of the way to one target.
+/// The backoff and logging state of one target.
 #[derive(Default)]
 struct Link {
     target: Option<(Rc<RemoteTarget>, Moment)>,
@@ -75,14 +76,14 @@ struct Sender<M: Mailbox, R: Runtime> {
     has_got_on: Cell<bool>,
 }
 
-/// A bucket as it was at the beginning of a turn.
+/// A bucket and its rules at the start of a pass.
 struct Source {
     bucket: Bucket,
     /// None where the bucket has no more.
     rules: Rc<Rules>,
 }
 
-/// What is done for a target.
+/// The operation to replicate to a target.
 #[derive(Clone, Copy)]
 enum Task<'a> {
     Version(&'a Debt),
@@ -182,7 +183,8 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
         let (mut pauses, now) = (self.pauses.borrow_mut(), self.now());
         match &outcome {
             Err(error) if owing.subject == Subject::CatchingUp && !pauses.contains_key(&owing) => {
-                tracing::warn!(bucket = bucket.name, %error, "existing versions are not replicated yet, and lifecycle rules wait for that; it is tried again");
+                tracing::warn!(bucket = bucket.name, %error, "replication of existing versions is delayed and \
+                    will be retried; lifecycle rules wait for it");
             }
             Err(error) => {
                 let name = match &owing.subject {
@@ -377,7 +379,7 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
                     tracing::warn!(
                         bucket,
                         target,
-                        "replication waits, and goes on when the target takes it again: {trouble}"
+                        "replication paused until the target accepts requests again: {trouble}"
                     );
                 }
             }
@@ -389,14 +391,16 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
                 if !link.told.contains_key(&trouble.code) {
                     link.told.insert(trouble.code.clone(), now);
                     let key = String::from_utf8_lossy(key);
-                    tracing::warn!(bucket, target, %key, "a version is not replicated, and is tried again; others of this kind are not logged for an hour: {trouble}");
+                    tracing::warn!(bucket, target, %key, "replication of a version failed and will be \
+                        retried; similar failures are not logged for an \
+                        hour: {trouble}");
                 }
             }
             Ok(Sent::Arrived(_)) => {
                 if link.pause.take().is_some() {
                     // What has waited for it need not wait out its own pause.
                     self.pauses.borrow_mut().clear();
-                    tracing::info!(bucket, target, "replication goes on");
+                    tracing::info!(bucket, target, "replication resumed");
                 }
             }
             Ok(Sent::Void) => {}
@@ -430,7 +434,7 @@ impl<M: Mailbox, R: Runtime> Sender<M, R> {
     async fn write_figures(&self) {
         for (bucket, unwritten) in self.unwritten.take() {
             if let Err(error) = self.server.write_figures(&bucket, unwritten).await {
-                tracing::debug!(bucket, %error, "figures of replication are left out");
+                tracing::debug!(bucket, %error, "replication statistics could not be saved");
             }
         }
     }

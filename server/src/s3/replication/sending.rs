@@ -1,7 +1,8 @@
-//! One version, delete marker or removal on its way to one target, in the requests that MinIO makes of it.
+//! Sends one version, delete marker or delete to one target, in MinIO's request format.
 //!
-//! Invariants: whatever is sent may be sent again. A version counts as arrived only under its id, and with the MD5 of
-//! its bytes compared. Of a body no more is in memory than of any that is read.
+//! Invariants: every request is safe to repeat. A version counts as replicated only if the target
+//! kept its ID and the MD5 of its data was compared. A body uses no more memory than an ordinary
+//! read.
 
 use basalt_engine::record::Retention;
 use basalt_engine::seam::Runtime;
@@ -28,7 +29,7 @@ use crate::s3::versioning::VERSION_ID;
 use crate::s3::xml::{self, Writer};
 use crate::s3::{date, encoded, encryption, tagging};
 
-/// What became of a debt to one target.
+/// The outcome of a pending replication to one target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Sent {
     /// With so many bytes.
@@ -38,7 +39,7 @@ pub(super) enum Sent {
     Void,
 }
 
-/// What is sent of one key.
+/// The replication of one key to one target.
 pub(super) struct Sending<'a, M: Mailbox, R: Runtime> {
     pub(super) remote: Remote<'a, M, R>,
     pub(super) target: TargetId,
@@ -66,7 +67,7 @@ fn check_id(answer: &Response, id: &str) -> Result<(), Trouble> {
     match header(answer, VERSION_ID.as_str()) == Some(id) {
         true => Ok(()),
         false => Err(Trouble::of_target(
-            "it does not keep the ids of versions; is its versioning enabled?",
+            "the target does not preserve version IDs; check that its versioning is enabled",
         )),
     }
 }
@@ -263,7 +264,11 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         let found =
             self.remote.server.store().get(&self.bucket.name, self.key, Some(name), select).await;
         let (now, body) = found.map_err(Trouble::own)?;
-        if is_it(&now) { Ok(body) } else { Err(Trouble::own("it was overwritten meanwhile")) }
+        if is_it(&now) {
+            Ok(body)
+        } else {
+            Err(Trouble::own("the version was overwritten during replication"))
+        }
     }
 
     async fn md5_of(
@@ -328,15 +333,16 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         let is_comparable = info.envelope.is_none() && !is_encrypted(&answer);
         let begun = xml::parse(&answer.body, "InitiateMultipartUploadResult").ok();
         let upload = begun.as_ref().and_then(|begun| begun.child_text("UploadId"));
-        let upload = upload
-            .ok_or_else(|| Trouble::of_target("it does not name the upload that it has begun"))?;
+        let upload = upload.ok_or_else(|| {
+            Trouble::of_target("the target returned no ID for the multipart upload")
+        })?;
         let upload = format!("uploadId={}", encoded(upload));
         let outcome = self.fill_upload((&upload, is_comparable), name, info, parts).await;
         if outcome.is_err()
             && let Err(trouble) =
                 self.remote.ask(Call::of_object(Method::DELETE, self.key, upload)).await
         {
-            tracing::debug!(bucket = self.bucket.name, %trouble, "an upload is left at a target");
+            tracing::debug!(bucket = self.bucket.name, %trouble, "a multipart upload could not be aborted on the replication target");
         }
         outcome
     }
@@ -368,7 +374,7 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         }
         if is_comparable && sums.finalize()[..] != info.etag.md5 {
             return Err(Trouble::own(
-                "its parts have arrived with other ETags than they have here",
+                "the part ETags on the target differ from those of the source",
             ));
         }
         let mut call = self.call(Method::POST, upload.to_owned())?;

@@ -1,7 +1,8 @@
-//! The targets of a bucket: set, listed and removed. They are kept as identities are, so their secrets are sealed as
-//! those of users.
+//! Sets, lists and removes a bucket's remote targets. They are stored like identities, so their
+//! secrets are encrypted like those of users.
 //!
-//! Invariants: no answer has a secret. A target is set only if it answers, and its bucket can take what it will be sent.
+//! Invariants: no response contains a secret. A target is accepted only if it responds and its
+//! bucket can accept the replicas.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -29,7 +30,7 @@ fn name_of(bucket: &str, target: TargetId) -> String {
     format!("{bucket}/{target}")
 }
 
-/// Fails where a bucket is looked at as a target of its own: it would seem to have a copy of everything.
+/// Fails if a bucket is probed as its own target, where it would appear to hold every replica.
 pub(in crate::s3) fn refuse_own_source(
     headers: &HeaderMap,
     bucket: &Bucket,
@@ -72,13 +73,13 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         }
     }
 
-    /// Without their secrets.
+    /// Lists a bucket's targets without their secrets.
     pub(super) async fn targets_of(&self, bucket: &Bucket) -> Result<Vec<RemoteTarget>, Failure> {
         let all = self.identities().list::<RemoteTarget>().await?.into_iter().map(|(_, one)| one);
         Ok(all.filter(|target| target.source == bucket.incarnation.0).collect())
     }
 
-    /// With its secret.
+    /// Returns a target with its secret.
     pub(super) async fn target(
         &self,
         bucket: &Bucket,
@@ -111,7 +112,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             |arn: &str| TargetId::of_arn(arn).ok_or(Refusal::from(Reason::RemoteTargetMissing));
         match former {
             Some(former) if former.bucket != target.bucket => {
-                let why = "versions say that they have arrived in the former bucket; add a rule for the new one";
+                let why = "the target bucket cannot be changed, because versions are marked as \
+                    replicated to it; add a rule for the new bucket";
                 return Err(Refusal::because(Reason::InvalidArgument, why).into());
             }
             Some(former) => {
@@ -124,7 +126,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             }
             None if is_update => return Err(Refusal::from(Reason::RemoteTargetMissing).into()),
             None if others.len() >= TARGETS_MAX => {
-                let why = format!("a bucket has {TARGETS_MAX} targets at most");
+                let why = format!("a bucket may have {TARGETS_MAX} targets at most");
                 return Err(Refusal::because(Reason::InvalidArgument, why).into());
             }
             None => {
@@ -216,7 +218,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.keep_target(&name_of(&bucket.name, id), None).await
     }
 
-    /// Of a bucket that is gone, or has no rules any more. What is left has no effect.
+    /// Removes the targets of a bucket that was deleted or has no rules. Leftover targets have no
+    /// effect.
     pub(in crate::s3) async fn forget_targets(&self, bucket: &str) {
         let forget = async {
             for (name, _) in self.identities().list::<RemoteTarget>().await? {
@@ -227,7 +230,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Ok::<(), Failure>(())
         };
         if let Err(failure) = Box::pin(forget).await {
-            tracing::warn!(bucket, "targets of replication are left: {}", failure.message);
+            tracing::warn!(
+                bucket,
+                "unused replication targets could not be removed: {}",
+                failure.message
+            );
         }
     }
 

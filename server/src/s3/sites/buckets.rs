@@ -1,7 +1,9 @@
-//! Buckets as items, with what they are set to as fields; and the rules by which their versions go to the other sites.
+//! Maps buckets and their configuration to site metadata, and maintains the rules that replicate
+//! versions to the other sites.
 //!
-//! Invariants: a bucket that has a version is not removed, and none loses its lock. Rules and targets that an operator
-//! has set stay as they are. A bucket takes nothing from a site before it has the rules by which it tells of removals.
+//! Invariants: a bucket that holds a version is never deleted, and no bucket loses object lock.
+//! Rules and targets set by an operator are left unchanged. A bucket accepts no writes from a site
+//! until it has the rules that replicate its deletes.
 
 use std::time::Duration;
 
@@ -47,21 +49,25 @@ const NOT_PUBLIC: &[u8] =
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(in crate::s3) async fn refuse_rules_at_site(&self) -> Result<(), Failure> {
-        let text = "This deployment replicates with other sites, which sets the replication rules of its buckets, and their targets.";
+        let text = "Site replication manages the replication rules and targets of this \
+            deployment's buckets.";
         if self.is_site().await? { Err(Failure::new(Code::InvalidRequest, text)) } else { Ok(()) }
     }
 
-    /// Before a site is let write to the bucket.
+    /// Fails unless the bucket has its site replication rules. Called before a site may write to
+    /// it.
     pub(in crate::s3) async fn require_rules_for_sites(&self, name: &str) -> Result<(), Failure> {
         let rules = self.store().replication(&self.store().bucket(name).await?).await?;
-        let text = "This site has only just got the bucket, and does not share it yet.";
+        let text =
+            "The bucket is new on this site and is not set up for site replication yet; try again.";
         match rules.is_some_and(|rules| !rules.sites().is_empty()) {
             true => Ok(()),
             false => Err(Failure::new(Code::ServiceUnavailable, text)),
         }
     }
 
-    /// What a bucket owes ends with it: the other sites would keep its versions, and so the bucket.
+    /// Waits for a bucket's pending deletes. Deleting the bucket would drop them, and the other
+    /// sites would keep the versions and therefore the bucket.
     pub(in crate::s3) async fn await_removals_at_sites(&self, name: &str) -> Result<(), Failure> {
         if !self.is_site().await? {
             return Ok(());
@@ -97,7 +103,8 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         Ok(Some(Found { mark: bucket.incarnation.0, values: set.collect() }))
     }
 
-    /// Answers its mark. What is left otherwise than `wanted` is noticed as done here, and so comes back to the others.
+    /// Brings the bucket to the `wanted` state and returns its mark. Any remaining difference is
+    /// recorded as a local change and replicated back.
     pub(super) async fn make_bucket(
         &self,
         name: &str,
@@ -137,7 +144,8 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
                         tracing::warn!(
                             bucket = name,
                             public_access_blocked = is_blocked,
-                            "another site has removed a bucket that has versions here: it stays, and is made there again"
+                            "another site deleted a bucket that has versions on this site; the \
+                             bucket is kept and will be recreated on the other site"
                         );
                     }
                     Err(error) => return Err(error.into()),
@@ -178,8 +186,8 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         Ok(mark)
     }
 
-    /// Gives a bucket a rule for each other site, and for none else. In another `life` it has other targets, which are
-    /// sent what is there already.
+    /// Gives a bucket one rule per peer site and removes those of former sites. A different `life`
+    /// gets new targets, which receive the existing versions.
     pub(super) async fn wire(&self, bucket: &Bucket, life: Option<Life>) -> Result<(), Failure> {
         let (store, name) = (self.server.store(), &bucket.name);
         if !self.others.is_empty() && bucket.versioning != Versioning::Enabled {

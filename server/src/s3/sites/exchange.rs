@@ -1,7 +1,7 @@
-//! What one site asks of another, and is told.
+//! The requests and responses that sites exchange.
 //!
-//! Invariant: question and answer are sealed by the secret of the two, and an answer is good for its question alone:
-//! whoever stands between them reads no user's secret, and has nobody made.
+//! Invariant: both are encrypted with the two sites' shared secret, and a response is valid only
+//! for its request. An intermediary can neither read a user's secret nor create an identity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -51,7 +51,7 @@ fn key_of(site: &Site) -> LessSafeKey {
 }
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// One call of administration at another deployment.
+    /// Makes one admin API call to another deployment.
     pub(super) async fn call_site(
         &self,
         address: &Address,
@@ -70,7 +70,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let remote = Remote { server: self, target: &target };
         match select(pin!(remote.ask(call)), pin!(self.inner.runtime.sleep(PATIENCE))).await {
             Either::Left((answer, _)) => Ok(answer?.body),
-            Either::Right(_) => Err(Trouble::of_target("it does not answer in time")),
+            Either::Right(_) => Err(Trouble::of_target("the request timed out")),
         }
     }
 
@@ -111,10 +111,11 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
             self.server.call_site(&site.address, signer, sites::Call::Exchange, body).await?;
         let opened = open(&key, &sealed, &String::from_utf8_lossy(&answer));
         let account = opened.and_then(|opened| serde_json::from_slice(&opened).ok());
-        account.ok_or_else(|| Trouble::of_target("what answers there is not that site"))
+        account.ok_or_else(|| Trouble::of_target("the response is not from the expected site"))
     }
 
-    /// The items of these pages that a site has otherwise than this one: as it is here, and there.
+    /// Returns the local and remote state of each item in these pages that differs on the other
+    /// site.
     pub(super) async fn differences(
         &self,
         site: &Site,

@@ -1,7 +1,9 @@
-//! Users, groups, policies and access keys as items: each attachment, membership and switch is a field of its own.
+//! Maps users, groups, policies and service accounts to site metadata. Each policy attachment,
+//! group membership and status is a separate field.
 //!
-//! Invariants: an access key is shared only as that of one user who is kept in the store, and ends with that user. Nothing
-//! that is taken gets a name that somebody else has here, or becomes root's.
+//! Invariants: a service account is replicated only if it belongs to a stored user, and is removed
+//! with that user. A replicated identity never takes a name that another identity has here, and
+//! never belongs to root.
 
 use std::collections::BTreeMap;
 
@@ -80,13 +82,14 @@ fn of_key(key: &AccessKey, birth_of_parent: Option<u64>) -> Option<Found> {
 }
 
 fn name_is_taken() -> Failure {
-    let text =
-        "Root, a user of the file or an access key has its name here; remove it at the other site.";
+    let text = "On this site the name belongs to root, a user in the users file or an access key; \
+         remove the identity on the other site.";
     Failure::new(Code::InvalidRequest, text)
 }
 
 impl<M: Mailbox, R: Runtime> League<'_, M, R> {
-    /// Those that are not as the ledger has them. `noted` are the fingerprints of what it has.
+    /// Returns the identities that differ from the site metadata, whose fingerprints are in
+    /// `noted`.
     pub(super) async fn changed_identities(
         &self,
         mut noted: BTreeMap<Item, u64>,
@@ -178,7 +181,8 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
                 let item = Item { kind, name };
                 if self.entry(&item).await?.state.is_none() {
                     let text = format!(
-                        "{kind:?} {} has not come; where there is none, take that name away.",
+                        "{kind:?} {} has not been replicated to this site; if it does not \
+                         exist, remove the reference to it.",
                         item.name
                     );
                     return Err(Failure::new(Code::InvalidRequest, text));
@@ -188,7 +192,7 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         Ok(())
     }
 
-    /// It binds when identities are published.
+    /// Applies a replicated identity. It takes effect when identities are published.
     pub(super) async fn make_identity(
         &self,
         entry: &Entry,
@@ -288,7 +292,10 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         }
         let check_parent = async || match kept.read::<User>(&parent).await? {
             Some(user) if user.birth.is_some() && user.birth == birth(wanted) => Ok(()),
-            _ => Err(Failure::new(Code::InvalidRequest, "Its user is not here.")),
+            _ => Err(Failure::new(
+                Code::InvalidRequest,
+                "The access key's parent user does not exist on this site.",
+            )),
         };
         check_parent().await?;
         let key = AccessKey {

@@ -1,7 +1,8 @@
-//! The one task of a site that keeps its ledger: each round it notices what was done here, and takes what the others have.
+//! The site sync task, of which each site runs one. Each round records local changes in the site
+//! metadata and applies the other sites' changes.
 //!
-//! Invariants: nothing is kept here but what spares work, so a keeper may end at any moment. While nothing changes, a
-//! round reads no identity, and asks each site one question.
+//! Invariants: the task holds only caches, so it may stop at any time. While nothing changes, a
+//! round reads no identities and sends one request to each site.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -50,7 +51,7 @@ struct Keeper {
     told: BTreeMap<String, Moment>,
 }
 
-/// What is known of another site.
+/// The sync state of one peer site.
 #[derive(Default)]
 struct Link {
     /// Its pages, as they were when they were taken.
@@ -71,7 +72,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             if !is_in_charge().await {
                 keeper = Keeper::default();
             } else if let Err(failure) = Box::pin(keeper.round(&self, own)).await {
-                let text = format!("the replication of sites is held up: {}", failure.message);
+                let text = format!("site replication is delayed: {}", failure.message);
                 keeper.tell(self.inner.runtime.now(), text);
             }
         }
@@ -112,9 +113,9 @@ impl Keeper {
                 let site = &site.address.name;
                 match (&heard, link.silent_since) {
                     (Err(trouble), None) => {
-                        tracing::warn!(site, "a site is not heard, and is asked again: {trouble}")
+                        tracing::warn!(site, "peer site is offline; retrying: {trouble}")
                     }
-                    (Ok(()), Some(_)) => tracing::info!(site, "a site is heard again"),
+                    (Ok(()), Some(_)) => tracing::info!(site, "peer site is back online"),
                     _ => {}
                 }
                 link.silent_since = heard.is_err().then(|| server.inner.runtime.now());
@@ -226,7 +227,7 @@ impl Keeper {
             };
             if let Err(Failure { message, .. }) = look.await {
                 let text = format!(
-                    "the bucket {} is not shared with the other sites yet: {message}",
+                    "bucket {} is not replicated to the other sites yet: {message}",
                     item.name
                 );
                 self.tell(league.server.inner.runtime.now(), text);
@@ -276,7 +277,13 @@ impl Keeper {
                 if let Err(Failure { message, .. }) = taken {
                     link.left.insert(item.page(), now);
                     let site = &site.address.name;
-                    self.tell(now, format!("{kind:?} {name} of the site {site} is not taken, and is tried again: {message}"));
+                    self.tell(
+                        now,
+                        format!(
+                            "{kind:?} {name} from site {site} could not be \
+                        applied and will be retried: {message}"
+                        ),
+                    );
                 }
             }
         }

@@ -1,8 +1,10 @@
-//! The ledger of this site: an entry for each item that it has, had or was told of. What is done here is noticed by
-//! comparing the item with its entry, so no call has to tell of it, and a crash forgets nothing.
+//! Stores the site metadata: one entry for each item that this site has, had or learned of. Local
+//! changes are detected by comparing an item with its entry, so handlers need not report them and a
+//! crash loses none.
 //!
-//! Invariants: an entry is read before its item and written after it, on the condition that it is as it was read. What was
-//! done here is noticed before anything is taken over it. A deployment that is joined anew begins a new ledger.
+//! Invariants: an entry is read before its item, and written after it only if the entry is
+//! unchanged. Local changes are recorded before remote ones are applied. A deployment that rejoins
+//! starts with new site metadata.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -13,14 +15,14 @@ use crate::object::Error;
 use crate::s3::error::{Code, Failure};
 use crate::sites::{Entry, Found, Item, Kind, Stamp, State, Summary};
 
-/// The value that holds the ticket and the summary of the ledger.
+/// The key that holds the site ID and the summary of the site metadata.
 pub(super) const SUMMARY: &str = "site-summary/own";
 
 /// Times that an item is taken which is changed here meanwhile.
 const RACES_MAX: usize = 16;
 
 fn read(sealed: &SealedEntry) -> Result<Entry, Failure> {
-    let (what, reason) = ("an entry of the ledger of sites".into(), "it has another form".into());
+    let (what, reason) = ("a site metadata entry".into(), "its format is not recognized".into());
     let unclear = |_| identity::Error::Unclear { what, reason }.into();
     serde_json::from_str(sealed.text.reveal()).map_err(unclear)
 }
@@ -30,7 +32,7 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         format!("{}/{:02x}/{}/{}", self.own.ticket, item.page(), item.kind as u8, item.name)
     }
 
-    /// Shows those of a page, or all.
+    /// Visits the entries of one page, or all entries.
     pub(super) async fn each_entry(
         &self,
         page: Option<u8>,
@@ -66,7 +68,7 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         Ok(held.as_ref().map(read).transpose()?.unwrap_or_else(|| Entry::blank(item.clone())))
     }
 
-    /// The entry, with what was done to the item here.
+    /// Records any local change to the item and returns its entry.
     pub(super) async fn notice(&self, item: &Item) -> Result<Entry, Failure> {
         let before = self.entry(item).await?;
         let found: Option<Found> = match item.kind {
@@ -79,7 +81,7 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         self.write(&before, before.noticing(found.as_ref(), joined_ms, stamp)).await
     }
 
-    /// Makes the item what it is by this site's account and `theirs` together.
+    /// Merges `theirs` with the local state and applies the result to the item.
     pub(super) async fn take(&self, item: &Item, theirs: &State) -> Result<(), Failure> {
         // A user wins no time against what is said of it by changing its secret.
         for _ in 1..RACES_MAX {
@@ -119,7 +121,7 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
         Ok(())
     }
 
-    /// As the keeper has written it last.
+    /// The summary that the site sync task last stored.
     pub(super) async fn summary(&self) -> Result<Summary, Failure> {
         let kept = self.server.store().value(SUMMARY).await?.unwrap_or_default();
         let (ticket, summary): (String, Summary) =

@@ -1,7 +1,8 @@
-//! Sites are added and removed.
+//! Adds sites to a site group and removes them.
 //!
-//! Invariants: no deployment is changed before all have answered and may be joined. An administrator's credentials are
-//! used for that one call, and not kept. A removal is durable, and binds here, before it is answered.
+//! Invariants: no deployment is changed until all have responded and are eligible to join.
+//! Administrator credentials are used for that call only and are not stored. A removal is durable
+//! and in force on this site before the call returns.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if query.get("replicateILMExpiry") == Some("true") {
             return Err(Failure::not_implemented("--replicate-ilm-expiry"));
         }
-        self.store().require_all_upgraded("replication of sites").await?;
+        self.store().require_all_upgraded("site replication").await?;
         let (named, mut all) = (parse_named(body)?, Vec::new());
         for one in &named {
             let told = self.introduction_of(one).await?;
@@ -54,7 +55,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             {
                 let name = &address.name;
                 return Err(refusal(format!(
-                    "{name} was not joined: {trouble}; repeat the command"
+                    "{name} could not be added: {trouble}; repeat the command"
                 )));
             }
         }
@@ -73,19 +74,21 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             Ok(told) => serde_json::from_slice(&told).ok(),
             Err(trouble) if trouble.status.is_some_and(is_foreign) => None,
             Err(trouble) => {
-                let remedy = "this server has to reach it, with credentials that may admin:SiteReplicationAdd";
+                let remedy = "this server must be able to reach it, with credentials that \
+                    allow admin:SiteReplicationAdd";
                 return Err(refusal(format!("{site} cannot be used: {trouble}; {remedy}")));
             }
         };
         introduction.ok_or_else(|| {
             refusal(format!(
-                "{site} is not Basalt, or of a release without sites; `mc replicate add` replicates buckets to other stores"
+                "{site} is not Basalt, or runs a release without site replication; `mc \
+                 replicate add` replicates buckets to other stores"
             ))
         })
     }
 
     pub(super) async fn introduce(&self) -> Result<String, Failure> {
-        self.store().require_all_upgraded("replication of sites").await?;
+        self.store().require_all_upgraded("site replication").await?;
         let (membership, others) = self.league().await?.map(|one| (one.own, one.others)).unzip();
         let others = others.into_iter().flatten().map(|(ticket, site)| (ticket, site.address));
         let introduction = Introduction {
@@ -99,7 +102,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     pub(super) async fn follow_invitation(&self, body: &[u8]) -> Result<(), Failure> {
-        self.store().require_all_upgraded("replication of sites").await?;
+        self.store().require_all_upgraded("site replication").await?;
         let Invitation { membership, others } =
             serde_json::from_slice(body).map_err(|_| Refusal::from(Reason::BodyUnreadable))?;
         let is_ticket =
@@ -119,7 +122,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
                 Ok(Some(Membership { address: membership.address.clone(), removed, ..held }))
             }
             Some(held) if held.ticket == membership.ticket || !held.has_left => {
-                Err(refusal("its sites have changed meanwhile"))
+                Err(refusal("the site group changed during the request"))
             }
             _ => Ok(Some(membership.clone())),
         };
@@ -135,8 +138,10 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(super) async fn remove_sites(&self, body: &[u8]) -> Result<Value, Failure> {
         let unwanted: Unwanted =
             serde_json::from_slice(body).map_err(|_| Refusal::from(Reason::BodyUnreadable))?;
-        let mut league =
-            self.league().await?.ok_or_else(|| refusal("this deployment has no sites"))?;
+        let mut league = self
+            .league()
+            .await?
+            .ok_or_else(|| refusal("site replication is not configured on this deployment"))?;
         let (names, mut tickets) = (unwanted.sites.unwrap_or_default(), BTreeSet::new());
         for name in &names {
             let found = league.all().find(|(_, address)| address.name == *name);
@@ -148,7 +153,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         if unwanted.all {
             tickets.extend(league.all().map(|(ticket, _)| ticket.to_owned()));
         } else if names.is_empty() {
-            return Err(refusal("name the sites to remove, or all"));
+            return Err(refusal("name the sites to remove, or use --all"));
         }
         league.remove(&tickets).await?;
         league.own.removed.extend(tickets);
@@ -162,7 +167,9 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
             );
         }
         let detail = format!(
-            "Not told: {}. A site that stays learns it from the others that stay; at one that is removed, or left alone, repeat the command with the names of those that are removed.",
+            "Not notified: {}. A remaining site learns of the removal from the other remaining \
+             sites. On a removed site, or on the only remaining one, repeat the command with \
+             the names of the removed sites.",
             untold.join(", ")
         );
         // Of the removal of all `mc` shows nothing but a refusal.
@@ -172,29 +179,26 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(json!({ "status": "Partial", "errorDetail": detail }))
     }
 
-    /// Ends the credentials of these sites, and says whether there were any.
+    /// Revokes the credentials of these sites and returns whether any existed.
     pub(super) async fn shut_out(&self, is_meant: impl Fn(&str) -> bool) -> Result<bool, Failure> {
         let mut sites = self.identities().list::<Site>().await?;
         sites.retain(|(ticket, _)| is_meant(ticket));
         for (ticket, site) in &sites {
             self.change_kept::<Site>(ticket, |_| Ok(None)).await?;
-            tracing::info!(
-                site = site.address.name,
-                "nothing is replicated with this site any more"
-            );
+            tracing::info!(site = site.address.name, "replication with this site has ended");
         }
         Ok(!sites.is_empty())
     }
 }
 
 impl<M: Mailbox, R: Runtime> League<'_, M, R> {
-    /// With their tickets; this one first.
+    /// All sites with their site IDs, this site first.
     pub(super) fn all(&self) -> impl Iterator<Item = (&str, &Address)> {
         let others = self.others.iter().map(|(ticket, site)| (ticket.as_str(), &site.address));
         [(self.own.ticket.as_str(), &self.own.address)].into_iter().chain(others)
     }
 
-    /// Where this site is among them, or the only one that is not, it is none any more.
+    /// Removes sites. This site leaves the group if it is among them or is the only one left.
     pub(super) async fn remove(&self, tickets: &BTreeSet<String>) -> Result<(), Failure> {
         if tickets.is_subset(&self.own.removed) {
             return Ok(());
@@ -206,7 +210,7 @@ impl<M: Mailbox, R: Runtime> League<'_, M, R> {
                 let removed = &held.removed | tickets;
                 Ok(Some(Membership { has_left: held.has_left || has_left, removed, ..held }))
             }
-            _ => Err(refusal("its sites have changed meanwhile")),
+            _ => Err(refusal("the site group changed during the request")),
         };
         self.server.change_kept(Membership::OWN, note).await?;
         let is_meant =

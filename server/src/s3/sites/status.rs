@@ -1,6 +1,7 @@
-//! What operators are told of the sites, in the JSON that `mc` reads.
+//! Reports site replication status in the JSON format that `mc` reads.
 //!
-//! Invariant: it tells names, and whether ledgers agree, and no value. A site that does not answer has nothing.
+//! Invariant: the report contains names and whether the sites agree, but no values. A site that
+//! does not respond is shown as empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,7 +70,9 @@ pub(super) async fn status<M: Mailbox, R: Runtime>(
     let asked = query.filled("entity").map(|word| {
         let kind = KINDS.iter().find(|kind| kind.1 == word).map(|kind| kind.0);
         let name = query.get("entityvalue").unwrap_or_default().to_owned();
-        let unknown = || Failure::not_implemented(&format!("The status of an {word} at sites"));
+        let unknown = || {
+            Failure::not_implemented(&format!("Site replication status for the entity type {word}"))
+        };
         kind.map(|kind| Item { kind, name }).ok_or_else(unknown)
     });
     let (asked, summary) = (asked.transpose()?, league.summary().await?);

@@ -1,5 +1,5 @@
-//! What a tarball holds, one entry after the other as it arrives, and the content of the one that came last.
-//! What stands before an entry and is about it, as long names are, is part of it here.
+//! Reads a tarball's entries and their content in sequence. Extension headers, such as long names,
+//! are merged into the entry that follows them.
 
 use basalt_engine::seam::Clock;
 use bytes::{Bytes, BytesMut};
@@ -37,8 +37,8 @@ impl<S: Source, C: Clock> Entries<S, C> {
         Self { tarball, at_hand: Bytes::new(), content: 0, padding: 0 }
     }
 
-    /// The next file or folder; `None` at the end of the tarball, all of which has arrived then. Links and
-    /// devices are passed over.
+    /// Returns the next file or folder, or `None` once the whole tarball has arrived. Skips links
+    /// and devices.
     pub(super) async fn next(&mut self) -> Result<Option<Entry>, SourceError> {
         let (mut records, mut records_bytes) = (Records::default(), 0u64);
         loop {
@@ -87,7 +87,7 @@ impl<S: Source, C: Clock> Entries<S, C> {
         Ok(whole.freeze())
     }
 
-    /// Verifies the body that the tarball came in, and tells its MD5 and its checksums.
+    /// Verifies the request body and returns its MD5 and checksums.
     pub(super) fn finish(self) -> Result<([u8; 16], Vec<Checksum>), SourceError> {
         self.tarball.finish()
     }

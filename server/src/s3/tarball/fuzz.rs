@@ -1,4 +1,4 @@
-//! Tarballs that nobody would make.
+//! Fuzzes extraction with malformed tarballs.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,4 @@
-//! The block that stands before each entry of a tarball, as all kinds of tar have it, and what POSIX's
-//! records ("pax") and GNU's long names say of an entry that does not fit into it.
+//! Parses tar header blocks, and the pax records and GNU long names that extend them.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tar_core::{EntryType, PAX_GNU_SPARSE, PAX_PATH, PAX_SIZE, PaxExtensions};
@@ -38,7 +37,7 @@ impl Header {
         let header = tar_core::Header::from_bytes(block);
         header
             .verify_checksum()
-            .map_err(|_| SourceError::Tarball("it is no tar, or is damaged"))?;
+            .map_err(|_| SourceError::Tarball("it is not a tar archive, or is corrupt"))?;
         let name = match header.prefix().filter(|prefix| !prefix.is_empty()) {
             Some(prefix) => [prefix, b"/", header.path_bytes()].concat(),
             None => header.path_bytes().to_vec(),
@@ -63,11 +62,15 @@ impl Header {
         let overflows = raw.size[0] >= 0x80 && raw.size[..4] != [0x80, 0, 0, 0];
         let has_sign = raw.size.trim_ascii_start().starts_with(b"+");
         let size = header.entry_size().ok().filter(|_| !overflows && !has_sign);
-        Ok(Self { name, size: size.ok_or(SourceError::Tarball("it has no valid size"))?, kind })
+        Ok(Self {
+            name,
+            size: size.ok_or(SourceError::Tarball("an entry has an invalid size"))?,
+            kind,
+        })
     }
 }
 
-/// What is said of an entry before it.
+/// The attributes from the extension headers that precede an entry.
 #[derive(Debug, Default)]
 pub(super) struct Records {
     pub(super) name: Option<Vec<u8>>,
@@ -116,7 +119,7 @@ impl Records {
 }
 
 fn invalid() -> SourceError {
-    SourceError::Tarball("what it says of an entry is malformed")
+    SourceError::Tarball("the extended header of an entry is malformed")
 }
 
 fn sparse() -> SourceError {

@@ -1,4 +1,4 @@
-//! Streams of S2 and of Snappy, in which programs in Go pack: a sequence of chunks, each of which holds one
+//! Decompresses S2 and Snappy streams, which Go programs use: a sequence of chunks, each with one
 //! block of up to 4 MiB.
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -18,7 +18,7 @@ const PACKED: u8 = 0x00;
 const AS_IT_IS: u8 = 0x01;
 const IDENTIFIER: u8 = 0xff;
 
-/// Takes a stream apart.
+/// An incremental stream decoder.
 #[derive(Default)]
 pub(super) struct Chunks {
     /// What is there of the chunk that comes.
@@ -99,5 +99,5 @@ fn masked_sum(block: &[u8]) -> u32 {
 }
 
 fn damaged() -> SourceError {
-    SourceError::Tarball("it is no whole S2 stream")
+    SourceError::Tarball("the S2 stream is corrupt or truncated")
 }

@@ -1,5 +1,5 @@
-//! The bytes of a tarball: the body of its request, unpacked as its first bytes ask for, in steps that each
-//! take little memory and time, however well it was packed.
+//! Decompresses a tarball in the format that its first bytes indicate. Each step uses bounded
+//! memory and time, whatever the compression ratio.
 
 use std::io::Write;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 /// So much is unpacked before others get their turn.
 const TURN_BYTES: usize = 1 << 20;
 
-/// A tarball as it arrives.
+/// A tarball's decompressed byte stream.
 pub(super) struct Unpacked<S, C> {
     body: S,
     clock: C,
@@ -60,7 +60,8 @@ impl<S: Source, C: Clock> Unpacked<S, C> {
         }
     }
 
-    /// Waits for the first bytes, and tells the most memory that their format takes to unpack. Called before [`Self::next`].
+    /// Waits for the first bytes and returns the maximum memory needed to decompress their format.
+    /// Call it before [`Self::next`].
     pub(super) async fn decoder_bytes(&mut self) -> Result<u64, SourceError> {
         let format = self.begin().await?;
         Ok(match self.format.insert(format) {
@@ -89,7 +90,7 @@ impl<S: Source, C: Clock> Unpacked<S, C> {
         Ok(bytes)
     }
 
-    /// Verifies the body, all of which was unpacked, and tells its MD5 and its checksums.
+    /// Verifies the fully decompressed body and returns its MD5 and checksums.
     pub(super) fn finish(mut self) -> Result<([u8; 16], Vec<Checksum>), SourceError> {
         let md5 = self.md5.finish().try_into().expect("an MD5");
         let crc64 = u64::from_be_bytes(self.crc64.finish().try_into().expect("a CRC64"));
@@ -133,7 +134,7 @@ impl Format {
     fn of(beginning: &[u8]) -> Result<Self, SourceError> {
         let is = |magic| beginning.starts_with(magic);
         if is(LZ4) || is(BZIP2) {
-            let text = "it is packed by LZ4 or bzip2; gzip, zstd and S2 are known here";
+            let text = "LZ4 and bzip2 compression are not supported; use gzip, zstd or S2";
             return Err(SourceError::Tarball(text));
         }
         if is(GZIP) {
@@ -180,5 +181,5 @@ impl Format {
 }
 
 fn not_whole() -> SourceError {
-    SourceError::Tarball("what it is packed in is damaged, cut off, or takes too much memory")
+    SourceError::Tarball("the compressed stream is corrupt, is truncated, or needs too much memory")
 }

@@ -1,4 +1,4 @@
-//! The objects of a tarball that are being written beside each other.
+//! Runs the concurrent object writes of a tarball.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;

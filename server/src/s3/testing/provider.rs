@@ -1,4 +1,4 @@
-//! A provider of identities by OpenID Connect, on the network of a test.
+//! An OpenID Connect identity provider on the test network.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

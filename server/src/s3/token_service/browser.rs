@@ -1,7 +1,9 @@
-//! The two requests by which a browser signs in at a provider of OpenID Connect and gets temporary credentials.
+//! Handles the two requests of a browser's OpenID Connect sign-in, which yields temporary
+//! credentials.
 //!
-//! Any node answers either: what lies between them is a cookie that is sealed with the deployment's key. It lets nobody
-//! in by itself, and no other request goes by it. The console takes the same two steps, and its page keeps what is sealed.
+//! Any node can serve either request, because the state between them is in a cookie encrypted with
+//! the deployment's key. The cookie grants no access by itself, and no other request uses it. The
+//! console follows the same steps and keeps the encrypted state in its page.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -19,14 +21,15 @@ use crate::sign_in::Guest;
 use crate::sign_in::openid::{Attempt, Brought, Client, Provider};
 
 pub(super) const BEGINNING: &str = "/minio/sign-in";
-/// As with MinIO. No bucket can have this name.
+/// The callback path, as in MinIO. It is not a valid bucket name.
 pub(in crate::s3) const RETURN: &str = "/oauth_callback";
 /// Of the cookie, and what its value is sealed for.
 const NAME: &str = "basalt-sign-in";
 /// What the state of a sign-in begins with that the console began.
 const OF_CONSOLE: &str = "console-";
 
-/// Of the query that a browser comes back with. A provider may know the address of either port alone.
+/// Whether a callback's query belongs to a console sign-in. A provider may know the address of only
+/// one of the two ports.
 pub(in crate::s3) fn is_of_console(query: &str) -> bool {
     let mut states = query.split('&').filter_map(|pair| pair.strip_prefix("state="));
     states.any(|state| state.starts_with(OF_CONSOLE))
@@ -122,7 +125,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer)
     }
 
-    /// Where the console sends a browser, and the attempt, sealed for this purpose.
+    /// Returns the provider URL for a console sign-in, and the sign-in state encrypted for this
+    /// purpose.
     pub(in crate::s3) async fn begin_for_console(
         &self,
         name: &str,
@@ -164,7 +168,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         let now_ms = arrival.now_ms;
         let state = query.get("state").unwrap_or_default();
         let attempt = attempts.find(|one| one.awaits(state, now_ms)).ok_or_else(|| {
-            let text = "This sign-in is over, or was begun in another browser or at another address than this one.";
+            let text = "This sign-in has expired, or was started in another browser or at a \
+                different address.";
             Failure::new(Code::AccessDenied, text)
         })?;
         let provider = offered.iter().find(|one| attempt.is_with(one));

@@ -1,4 +1,5 @@
-//! Guests: people who have no access key, and show what a provider of identities has given them.
+//! Issues temporary credentials to federated users, who have no access key and authenticate through
+//! an identity provider.
 
 use std::time::Duration;
 
@@ -16,12 +17,13 @@ use crate::sign_in::openid::{Grants, Provider, Shown};
 use crate::sign_in::{self, Guest, Providers, Source};
 
 impl<M: Mailbox, R: Runtime> Server<M, R> {
-    /// Keeps the access keys of its people in step with it, while this core `is_in_charge`.
+    /// Keeps the access keys of LDAP users in sync with the directory while this core
+    /// `is_in_charge`.
     pub async fn follow_directory_forever(self, is_in_charge: impl AsyncFn() -> bool) {
         self.inner.identities.follow_directory_forever(&self.inner.directories, is_in_charge).await;
     }
 
-    /// Makes credentials for whoever a provider vouches for.
+    /// Issues credentials to a user authenticated by an identity provider.
     pub(super) async fn let_in(
         &self,
         form: &Query,
@@ -98,7 +100,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer::xml(document(root, result, &made, |_| {})))
     }
 
-    /// `None`: there is no directory, or it does not know this name with this password.
+    /// Signs an LDAP user in to the console. Returns `None` if no directory is configured or it
+    /// rejects the credentials.
     pub(in crate::s3) async fn let_in_to_console(
         &self,
         shown: (&str, &str),
@@ -119,7 +122,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.make_for(&guest, seconds, &wanted, arrival).await.map(Some)
     }
 
-    /// Whoever has no policy at all is told so here, and not by each request.
+    /// Creates the credentials. A user without any policy is rejected here, rather than on each
+    /// later request.
     pub(super) async fn make_for(
         &self,
         guest: &Guest,
@@ -180,7 +184,7 @@ fn asked<'a>(providers: &'a Providers, role: Option<&str>) -> Result<&'a Provide
     let by_claim = || all().find(|one| matches!(one.grants, Grants::Claim(_)));
     by_role.or_else(by_claim).ok_or_else(|| match role {
         Some(role) => invalid(format!("No identity provider has the role {role}.")),
-        None => invalid("No identity provider is set up that could be asked without a RoleArn."),
+        None => invalid("No configured identity provider can be used without a RoleArn."),
     })
 }
 

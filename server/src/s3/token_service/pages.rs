@@ -1,5 +1,5 @@
-//! What a browser is shown while it signs in. No page runs or loads anything, is kept, or stands in a frame; each has an
-//! origin of its own, so that an object that is a page cannot open it and read it.
+//! Renders the browser sign-in pages. They run no scripts, load no resources, and cannot be cached
+//! or framed. Each has a unique origin, so an HTML object cannot open and read it.
 
 use basalt_engine::seam::Runtime;
 use basalt_net::mailbox::Mailbox;
@@ -35,7 +35,7 @@ pub(super) fn redirect<M: Mailbox, R: Runtime>(to: &str) -> Answer<M, R> {
     answer
 }
 
-/// What a person is called where that is shown.
+/// The user's display name.
 pub(in crate::s3) fn name_of(guest: &Guest) -> &str {
     let names = ["jwt:preferred_username", "jwt:email", "ldap:username"];
     match names.iter().find_map(|name| guest.says.get(*name)) {

@@ -1,4 +1,4 @@
-//! Administration of identities as clients do it, and what it must never let through.
+//! Tests IAM administration as clients use it, and the requests that it must reject.
 
 mod moved;
 mod taken_away;

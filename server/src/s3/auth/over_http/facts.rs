@@ -1,4 +1,4 @@
-//! What policies are told of a request, and what passes itself off as such.
+//! Tests the values of condition keys, and that clients cannot forge them.
 
 use std::net::IpAddr;
 

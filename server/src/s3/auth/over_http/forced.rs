@@ -1,4 +1,4 @@
-//! Removals of everything at once, which MinIO's clients ask for by a header.
+//! Tests authorization of MinIO's force delete.
 
 use super::{allow, denied, deny, set};
 use crate::s3::testing::ALICE;

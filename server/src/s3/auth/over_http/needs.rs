@@ -1,4 +1,4 @@
-//! What each operation needs, over HTTP.
+//! Tests the permissions that each operation requires.
 
 use super::{ALL, SOURCE, Signer, TAGS, allow, denied, deny, put, set, statement};
 use crate::s3::tarball::tests::tar;

@@ -1,4 +1,4 @@
-//! Requests of version 2 that must pass, and what of them must not be changed.
+//! Tests that valid version 2 requests are accepted and altered ones are rejected.
 
 use super::*;
 use crate::s3::auth::Credentials;

@@ -1,4 +1,4 @@
-//! What a target makes of requests as MinIO sends them.
+//! Tests how a target handles MinIO's replication requests.
 
 use super::*;
 use crate::s3::lock::tests::locked;

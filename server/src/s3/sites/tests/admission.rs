@@ -1,4 +1,4 @@
-//! Ways in which sites could let somebody in by mistake.
+//! Tests that site replication grants no unintended access.
 
 use serde_json::json;
 

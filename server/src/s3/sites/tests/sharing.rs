@@ -1,4 +1,4 @@
-//! What all sites get, and that nothing is lost because one of them lacks it.
+//! Tests what is replicated to all sites, and that an item missing on one site is not lost.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! People who sign in by a provider of OpenID Connect, and those who must not.
+//! Tests accepted and rejected OpenID Connect sign-ins.
 
 mod browser;
 mod directory;

@@ -1,4 +1,4 @@
-//! Users and policies that come from MinIO do here what they did there, and no more.
+//! Tests that users and policies imported from MinIO keep exactly their permissions.
 
 use super::*;
 use crate::s3::testing::TestRequest;

@@ -1,4 +1,4 @@
-//! A right that is taken away is gone, whatever its holder had under way.
+//! Tests that revoking a permission also affects requests in progress.
 
 use std::time::Duration;
 

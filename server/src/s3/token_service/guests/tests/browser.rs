@@ -1,4 +1,4 @@
-//! Browsers that sign in, and those that come back with what is not theirs.
+//! Tests browser sign-in, including callbacks that belong to another browser.
 
 use basalt_engine::seam::Clock;
 
@@ -109,9 +109,9 @@ fn an_attempt_ends_with_its_time_and_with_its_provider() {
     world
         .simulation
         .block_on(&world.runtime, async move { runtime.sleep(Attempt::GOOD_FOR).await });
-    fails(&late.end(&world), 403, "is over");
+    fails(&late.end(&world), 403, "has expired");
     for (change, status, words) in
-        [("client_secret=wrong", 503, "the log says"), ("client_id=public", 400, "any more")]
+        [("client_secret=wrong", 503, "the server log"), ("client_id=public", 400, "any more")]
     {
         let begun = visit();
         put_text(&world, ("POST", DEX.1), change).is_done();

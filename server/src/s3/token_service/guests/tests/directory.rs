@@ -1,4 +1,4 @@
-//! People whom a directory (LDAP) knows, and those who must not pass for them.
+//! Tests LDAP sign-in, and that LDAP users cannot be impersonated.
 
 use std::time::Duration;
 
