@@ -19,6 +19,7 @@ pub mod error;
 pub mod flush;
 pub mod format;
 pub mod generation;
+pub mod handle;
 pub mod index;
 pub mod journal;
 pub mod md5;

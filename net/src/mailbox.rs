@@ -2,6 +2,7 @@
 //! each of them, in any order. The production backend hands them to the owner cores, one message
 //! per owner core for all of its drives; the simulation delays, reorders and loses them.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -18,7 +19,7 @@ use crate::holdup::Holdup;
 use crate::node::NodeIndex;
 use crate::pace::Work;
 
-pub trait Mailbox: Clone + 'static {
+pub trait Mailbox: Any {
     /// How many drives the set has.
     fn drive_count(&self, set: SetIndex) -> usize;
 

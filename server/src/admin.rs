@@ -35,7 +35,8 @@ pub mod walk;
 
 use std::rc::Rc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::DeploymentId;
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::{LocalBoxFuture, join};
@@ -218,8 +219,8 @@ type AskCycles = Rc<dyn Fn() -> LocalBoxFuture<'static, Cycles>>;
 
 /// Answers on one core.
 #[derive(Clone)]
-pub(crate) struct Admin<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub(crate) struct Admin {
+    store: Store,
     overview: Overview,
     deployment: DeploymentId,
     region: Option<String>,
@@ -229,9 +230,9 @@ pub(crate) struct Admin<M: Mailbox, R: Runtime> {
     census: Census,
 }
 
-impl<M: Mailbox, R: Runtime> Admin<M, R> {
+impl Admin {
     pub(crate) fn new(
-        store: Store<M, R>,
+        store: Store,
         overview: Overview,
         deployment: DeploymentId,
         region: Option<String>,
@@ -314,7 +315,7 @@ impl<M: Mailbox, R: Runtime> Admin<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Admin<M, R> {
+impl Admin {
     /// That of the environment, or else the one that is set.
     async fn region(&self) -> Option<String> {
         if self.region.is_some() {

@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
@@ -74,8 +75,8 @@ impl<E, F: Into<Error>> From<F> for Unchanged<E> {
 }
 
 /// The identities as one core sees them. Clones share what is remembered.
-pub struct Identities<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub struct Identities {
+    store: Store,
     /// The access key of root, whose further keys have no user.
     root: Rc<str>,
     declared: Rc<Declared>,
@@ -88,7 +89,7 @@ pub struct Identities<M: Mailbox, R: Runtime> {
 /// Users who are not kept here but declared in a file, by access key.
 pub type Declared = BTreeMap<String, Rc<Subject>>;
 
-impl<M: Mailbox, R: Runtime> Clone for Identities<M, R> {
+impl Clone for Identities {
     fn clone(&self) -> Self {
         Self {
             store: self.store.clone(),
@@ -101,9 +102,9 @@ impl<M: Mailbox, R: Runtime> Clone for Identities<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Identities<M, R> {
+impl Identities {
     pub fn new(
-        store: Store<M, R>,
+        store: Store,
         root: &str,
         declared: Rc<Declared>,
         wrapping: WrappingKeys,

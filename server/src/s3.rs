@@ -85,7 +85,8 @@ use std::num::NonZero;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::{LocalBoxFuture, join};
 
@@ -175,19 +176,19 @@ pub struct Node {
 }
 
 /// The S3 endpoint of one core. Clones share it.
-pub struct Server<M: Mailbox, R: Runtime> {
-    inner: Rc<Inner<M, R>>,
+pub struct Server {
+    inner: Rc<Inner>,
 }
 
-struct Inner<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
-    runtime: R,
+struct Inner {
+    store: Store,
+    runtime: RuntimeHandle,
     gate: auth::Gate,
-    identities: Identities<M, R>,
-    settings: settings::Settings<M, R>,
+    identities: Identities,
+    settings: settings::Settings,
     /// Of the tokens of providers.
-    verifier: openid::Verifier<R>,
-    directories: ldap::Client<R>,
+    verifier: openid::Verifier,
+    directories: ldap::Client,
     errands: Rc<dyn Transport>,
     policies: auth::Policies,
     scheme: &'static str,
@@ -208,9 +209,9 @@ struct Inner<M: Mailbox, R: Runtime> {
     look: Look,
     tally: Rc<tally::Tally>,
     onlookers: Rc<Onlookers>,
-    audits: Rc<Webhooks<R>>,
-    reports: Rc<Webhooks<R>>,
-    events: events::Events<R>,
+    audits: Rc<Webhooks>,
+    reports: Rc<Webhooks>,
+    events: events::Events,
     /// Scheme and host of all their targets, by name.
     endpoints: RefCell<BTreeMap<String, String>>,
     replicated: Cell<Replicated>,
@@ -221,14 +222,14 @@ struct Inner<M: Mailbox, R: Runtime> {
     key_derivation: Arc<futures_util::lock::Mutex<()>>,
 }
 
-impl<M: Mailbox, R: Runtime> Clone for Server<M, R> {
+impl Clone for Server {
     fn clone(&self) -> Self {
         Self { inner: Rc::clone(&self.inner) }
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
-    pub fn new(store: Store<M, R>, runtime: R, configured: Settings, node: Node) -> Self {
+impl Server {
+    pub fn new(store: Store, runtime: RuntimeHandle, configured: Settings, node: Node) -> Self {
         let root = configured.credentials.access_key().to_owned();
         let gate = auth::Gate::new(
             configured.credentials,
@@ -291,16 +292,16 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         server
     }
 
-    pub fn identities(&self) -> &Identities<M, R> {
+    pub fn identities(&self) -> &Identities {
         &self.inner.identities
     }
 
-    pub fn settings(&self) -> &settings::Settings<M, R> {
+    pub fn settings(&self) -> &settings::Settings {
         &self.inner.settings
     }
 
     /// The webhooks, for the core that ships the node's log.
-    pub fn reports(&self) -> Rc<Webhooks<R>> {
+    pub fn reports(&self) -> Rc<Webhooks> {
         Rc::clone(&self.inner.reports)
     }
 
@@ -341,7 +342,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         self.inner.trusted_proxies.contains(address)
     }
 
-    fn store(&self) -> &Store<M, R> {
+    fn store(&self) -> &Store {
         &self.inner.store
     }
 

@@ -16,7 +16,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join;
@@ -89,16 +90,16 @@ impl From<identity::Error> for Error {
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// The settings, as whoever administers them has them.
-pub struct Settings<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub struct Settings {
+    store: Store,
     /// They seal secrets, and go by what is set about providers.
-    identities: Identities<M, R>,
+    identities: Identities,
     basis: Arc<Basis>,
     /// From the core's start until it goes by what is stored.
     unread_since: Rc<Cell<Option<Moment>>>,
 }
 
-impl<M: Mailbox, R: Runtime> Clone for Settings<M, R> {
+impl Clone for Settings {
     fn clone(&self) -> Self {
         let (store, identities) = (self.store.clone(), self.identities.clone());
         Self {
@@ -110,8 +111,8 @@ impl<M: Mailbox, R: Runtime> Clone for Settings<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Settings<M, R> {
-    pub fn new(store: Store<M, R>, identities: Identities<M, R>, basis: Arc<Basis>) -> Self {
+impl Settings {
+    pub fn new(store: Store, identities: Identities, basis: Arc<Basis>) -> Self {
         Self { store, identities, basis, unread_since: Rc::default() }
     }
 
@@ -289,12 +290,12 @@ impl<M: Mailbox, R: Runtime> Settings<M, R> {
 }
 
 /// What is kept, its secrets sealed.
-pub async fn kept<M: Mailbox, R: Runtime>(store: &Store<M, R>) -> Result<Stored> {
+pub async fn kept(store: &Store) -> Result<Stored> {
     decode(store.value(CURRENT).await?)
 }
 
 /// Seals secrets anew that an older key has sealed, and says how many those were.
-pub async fn seal_anew<M: Mailbox, R: Runtime>(store: &Store<M, R>, keys: &Keys) -> Result<usize> {
+pub async fn seal_anew(store: &Store, keys: &Keys) -> Result<usize> {
     let mut count = seal_current_anew(store, keys).await?;
     for (name, value) in store.values(HISTORY).await? {
         let Ok(past) = serde_json::from_slice::<Past>(&value) else { continue };
@@ -313,10 +314,7 @@ pub async fn seal_anew<M: Mailbox, R: Runtime>(store: &Store<M, R>, keys: &Keys)
     Ok(count)
 }
 
-async fn seal_current_anew<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    keys: &Keys,
-) -> Result<usize> {
+async fn seal_current_anew(store: &Store, keys: &Keys) -> Result<usize> {
     loop {
         let before = store.value_to_change(CURRENT).await?;
         let mut stored = decode(before.bytes.clone())?;
@@ -334,10 +332,7 @@ async fn seal_current_anew<M: Mailbox, R: Runtime>(
 
 /// Has `apply` told what holds whenever settings change, for as long as the core runs. What a later release keeps and
 /// this one does not understand changes nothing.
-pub async fn follow_forever<M: Mailbox, R: Runtime>(
-    settings: Settings<M, R>,
-    apply: impl Fn(Adjustable),
-) {
+pub async fn follow_forever(settings: Settings, apply: impl Fn(Adjustable)) {
     let Settings { store, basis, unread_since, .. } = &settings;
     unread_since.set(Some(store.runtime().now()));
     let mut seen: Option<Bytes> = None;

@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use bytes::Bytes;
 
 use crate::outgoing::{self, Runner, Service, Transport};
@@ -65,17 +66,17 @@ impl Sent {
 }
 
 /// The targets of one kind, as one core serves them.
-pub struct Webhooks<R: Runtime> {
-    runtime: R,
+pub struct Webhooks {
+    runtime: RuntimeHandle,
     transport: Rc<dyn Transport>,
     errands: Runner,
     part: Part,
     /// By name.
-    couriers: RefCell<BTreeMap<String, Courier<R>>>,
+    couriers: RefCell<BTreeMap<String, Courier>>,
 }
 
-impl<R: Runtime> Webhooks<R> {
-    pub fn new(runtime: R, transport: Rc<dyn Transport>, part: Part) -> Self {
+impl Webhooks {
+    pub fn new(runtime: RuntimeHandle, transport: Rc<dyn Transport>, part: Part) -> Self {
         let errands = outgoing::client(&runtime, &transport, Service::Webhook);
         Self { runtime, transport, errands, part, couriers: RefCell::default() }
     }

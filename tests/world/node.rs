@@ -29,7 +29,7 @@ use super::peering;
 use super::place::{Place, SimBay};
 use super::start;
 
-pub type SimStore = Store<SimMailbox, SimRuntime>;
+pub type SimStore = Store;
 
 /// The places by set, then by position.
 pub type Places = Rc<Vec<Vec<Rc<Place>>>>;

@@ -49,7 +49,7 @@ pub struct Came {
 }
 
 /// What one core knows of users.
-type Known = Identities<SimMailbox, SimRuntime>;
+type Known = Identities;
 
 /// One life of a node, and what its cores know in it.
 type Life = (Rc<Node>, Vec<Known>);

@@ -5,7 +5,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_engine::seam::{Runtime, WallMs};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn, WallMs};
 use basalt_engine::units::Incarnation;
 use basalt_engine::usage::Usage;
 use basalt_net::mailbox::Mailbox;
@@ -34,7 +35,7 @@ struct Last {
 }
 
 impl Census {
-    pub async fn take<M: Mailbox, R: Runtime>(&self, store: &Store<M, R>) -> Known {
+    pub async fn take(&self, store: &Store) -> Known {
         let sets = join_all(store.sets().map(|set| store.usage_of_set(set)));
         let (buckets, sets) = join(store.buckets(), sets).await;
         self.sum(buckets, sets, store.runtime().wall())

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
@@ -84,11 +85,7 @@ impl Marker {
     }
 }
 
-pub(super) async fn page<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    places: &Places,
-    query: Query,
-) -> Result<Value> {
+pub(super) async fn page(store: &Store, places: &Places, query: Query) -> Result<Value> {
     let mut buckets: Vec<String> = match query.bucket.as_str() {
         "" => store.buckets().await?.into_iter().map(|bucket| bucket.name).collect(),
         name => vec![store.bucket(name).await?.name],
@@ -189,10 +186,7 @@ mod tests {
     }
 
     /// All pages, and how many there were.
-    async fn listed<M: Mailbox, R: Runtime>(
-        store: &Store<M, R>,
-        pairs: &[(&str, &str)],
-    ) -> (Vec<Value>, usize) {
+    async fn listed(store: &Store, pairs: &[(&str, &str)]) -> (Vec<Value>, usize) {
         let (mut objects, mut pages, mut marker) = (Vec::new(), 0, String::new());
         loop {
             let query = query(&[pairs, &[("marker", &marker)]].concat()).expect("it is valid");

@@ -14,7 +14,8 @@ mod users;
 
 use std::io;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde::de::DeserializeOwned;
 
@@ -218,10 +219,10 @@ impl From<Unchanged<Refusal>> for Error {
 type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A call, with everything that it is decided by.
-pub struct Context<'a, M: Mailbox, R: Runtime> {
-    pub runtime: &'a R,
-    pub identities: &'a Identities<M, R>,
-    pub directories: &'a ldap::Client<R>,
+pub struct Context<'a> {
+    pub runtime: &'a RuntimeHandle,
+    pub identities: &'a Identities,
+    pub directories: &'a ldap::Client,
     pub asking: &'a Asking<'a>,
     /// By which it has signed.
     pub secret: &'a Secret,
@@ -231,7 +232,7 @@ pub struct Context<'a, M: Mailbox, R: Runtime> {
     pub now_ms: u64,
 }
 
-impl<M: Mailbox, R: Runtime> Context<'_, M, R> {
+impl Context<'_> {
     /// Does what is asked, and gives out what is answered, nothing where that is nothing. The body is
     /// as it was before it was sealed.
     pub async fn run(&self, call: Call, body: Vec<u8>) -> Result<Vec<u8>> {

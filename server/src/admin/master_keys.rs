@@ -2,7 +2,8 @@
 //! (`MINIO_KMS_SECRET_KEY`), and users' secrets are sealed under it; so no other can be made. Answers are those of MinIO
 //! where it has such a key, texts included: people know them.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde_json::{Value, json};
 
@@ -68,9 +69,9 @@ impl Call {
     }
 
     /// JSON.
-    pub async fn run<M: Mailbox, R: Runtime>(
+    pub async fn run(
         self,
-        identities: &Identities<M, R>,
+        identities: &Identities,
         asking: &Asking<'_>,
         parameters: &Parameters,
     ) -> Result<String, Error> {
@@ -124,10 +125,7 @@ fn no_requests() -> Value {
 }
 
 /// Whether what is sealed under the key can be opened.
-async fn status<M: Mailbox, R: Runtime>(
-    identities: &Identities<M, R>,
-    key: &str,
-) -> Result<Value, identity::Error> {
+async fn status(identities: &Identities, key: &str) -> Result<Value, identity::Error> {
     match identities.keys().await {
         Ok(_) => Ok(json!({ "key-id": key })),
         Err(error @ identity::Error::Sealed) => {

@@ -1,7 +1,8 @@
 //! What administrators do about providers of identities: `mc idp`. A provider is a section of the settings, and what is
 //! done here could be done by `mc admin config` as well.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde_json::{Value, json};
 
@@ -73,11 +74,7 @@ impl<'a> Call<'a> {
     }
 
     /// Does what is asked, and gives out what is answered, empty where there is nothing.
-    pub async fn run<M: Mailbox, R: Runtime>(
-        &self,
-        settings: &Settings<M, R>,
-        body: &[u8],
-    ) -> Result<String> {
+    pub async fn run(&self, settings: &Settings, body: &[u8]) -> Result<String> {
         let section = self.section()?;
         let stored = settings.stored().await?;
         let environment = settings.environment();

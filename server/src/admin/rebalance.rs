@@ -5,7 +5,8 @@
 
 use std::rc::Rc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
@@ -29,7 +30,7 @@ pub(super) struct About {
 }
 
 impl About {
-    pub(super) async fn read<M: Mailbox, R: Runtime>(store: &Store<M, R>) -> Result<Self> {
+    pub(super) async fn read(store: &Store) -> Result<Self> {
         let moved = try_join_all(store.sets().map(|set| Moved::read(store, set))).await?;
         let assignment = store.present_assignment().await?;
         Ok(Self { assignment, moved, now_ms: store.runtime().wall().0 })

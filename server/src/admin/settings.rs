@@ -1,6 +1,7 @@
 //! What administrators do about settings: `mc admin config`.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde_json::json;
 
@@ -97,9 +98,9 @@ impl Call {
 
     /// Does what is asked, and gives out what is answered, empty where there is nothing. A target of events is set only
     /// if it passes `try_out`.
-    pub async fn run<M: Mailbox, R: Runtime>(
+    pub async fn run(
         self,
-        settings: &Settings<M, R>,
+        settings: &Settings,
         parameters: &Parameters,
         body: &[u8],
         try_out: impl AsyncFn(&Target) -> std::result::Result<(), String>,
@@ -135,14 +136,14 @@ impl Call {
     }
 }
 
-async fn get<M: Mailbox, R: Runtime>(settings: &Settings<M, R>, name: &str) -> Result<String> {
+async fn get(settings: &Settings, name: &str) -> Result<String> {
     let lines = settings.shown(name).await?.lines(name, settings.environment());
     Ok(lines
         .map_err(|message| Refusal { reason: Reason::SettingRefused, message: message.into() })?)
 }
 
 /// The last `count` changes, the oldest of them first.
-async fn history<M: Mailbox, R: Runtime>(settings: &Settings<M, R>, count: &str) -> Result<String> {
+async fn history(settings: &Settings, count: &str) -> Result<String> {
     let count = count.parse().unwrap_or(usize::MAX);
     let past = settings.history().await?.into_iter().take(count).rev().map(
         |past| json!({"restoreId": past.id, "createTime": iso(past.at_ms), "data": past.text}),

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -103,12 +104,12 @@ impl Walk {
 }
 
 /// Answers on one core.
-pub(super) struct Walks<'a, M: Mailbox, R: Runtime> {
-    pub(super) store: &'a Store<M, R>,
+pub(super) struct Walks<'a> {
+    pub(super) store: &'a Store,
     pub(super) places: &'a Places,
 }
 
-impl<M: Mailbox, R: Runtime> Walks<'_, M, R> {
+impl Walks<'_> {
     pub(super) async fn answer(&self, asked: Asked) -> Result<Value> {
         let Asked { bucket, prefix, step } = asked;
         let now_ms = self.store.runtime().wall().0;
@@ -355,10 +356,7 @@ mod tests {
     }
 
     /// Everything that a walk tells, and how many answers that took.
-    async fn told_to_end<M: Mailbox, R: Runtime>(
-        walks: &Walks<'_, M, R>,
-        asked: Asked,
-    ) -> (Vec<Value>, usize) {
+    async fn told_to_end(walks: &Walks<'_>, asked: Asked) -> (Vec<Value>, usize) {
         let begun = walks.answer(asked.clone()).await.expect("all is well");
         let token = begun["clientToken"].as_str().expect("a token").to_owned();
         let (mut items, mut answers) = (Vec::new(), 0);

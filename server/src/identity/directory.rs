@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::{AccessKey, Identities, Result, Unchanged};
@@ -16,11 +17,11 @@ use crate::sign_in::{Guest, Source};
 
 const ASKED_EVERY: Duration = Duration::from_secs(600);
 
-impl<M: Mailbox, R: Runtime> Identities<M, R> {
+impl Identities {
     /// Runs for as long as the core does, and asks while it `is_in_charge`.
     pub async fn follow_directory_forever(
         &self,
-        client: &Client<R>,
+        client: &Client,
         is_in_charge: impl AsyncFn() -> bool,
     ) {
         loop {
@@ -33,7 +34,7 @@ impl<M: Mailbox, R: Runtime> Identities<M, R> {
         }
     }
 
-    async fn follow_directory(&self, client: &Client<R>) -> Result<()> {
+    async fn follow_directory(&self, client: &Client) -> Result<()> {
         let (providers, visitors) = (self.providers().await?, self.visitors().await?);
         let Some(directory) = &providers.ldap else { return Ok(()) };
         if !client.is_whole(directory).await {

@@ -3,7 +3,8 @@
 
 use std::rc::Rc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -16,7 +17,7 @@ use crate::sign_in::{Guest, Providers, Standing};
 /// A user may be in thousands of groups, and each group's policies are one read.
 const READS_AT_ONCE: usize = 64;
 
-impl<M: Mailbox, R: Runtime> Identities<M, R> {
+impl Identities {
     /// Those that are switched on, as of no earlier than this call.
     pub async fn providers(&self) -> Result<Rc<Providers>> {
         self.be_current().await?;

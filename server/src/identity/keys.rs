@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::veil::KEYS_OF_SECRETS as KEYS;
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
@@ -89,7 +90,7 @@ impl Keys {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Identities<M, R> {
+impl Identities {
     /// The name of the operator's own key, where the keys are wrapped with one.
     pub fn master_key(&self) -> Option<&str> {
         self.wrapping.master_key()

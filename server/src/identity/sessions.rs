@@ -7,7 +7,8 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
@@ -42,7 +43,7 @@ impl Kept for Sessions {
     const FOLDER: &'static str = "sessions/";
 }
 
-impl<M: Mailbox, R: Runtime> Identities<M, R> {
+impl Identities {
     /// People sign in also while nothing can be written.
     pub(super) async fn note_session(&self, holder: &str, session: Session) {
         let noting = self.change::<Sessions, Infallible>(holder, |before| {

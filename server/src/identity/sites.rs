@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde::{Deserialize, Serialize};
 
@@ -128,7 +129,7 @@ impl Kept for SealedEntry {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Identities<M, R> {
+impl Identities {
     /// Its name is that of the value that it is kept in.
     pub(super) async fn look_up_site(&self, access_key: &str) -> Result<Option<Subject>> {
         let Some(ticket) = access_key.strip_prefix(ACCESS_KEY_PREFIX) else { return Ok(None) };

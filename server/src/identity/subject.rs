@@ -6,7 +6,8 @@
 
 use std::rc::Rc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::try_join;
 
@@ -68,7 +69,7 @@ pub enum Rights {
     Of(Vec<Rc<Policy>>),
 }
 
-impl<M: Mailbox, R: Runtime> Identities<M, R> {
+impl Identities {
     /// `None` is nobody, or somebody who is switched off.
     pub(super) async fn look_up(&self, access_key: &str) -> Result<Option<Subject>> {
         if let Some(site) = self.look_up_site(access_key).await? {

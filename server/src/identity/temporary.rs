@@ -6,7 +6,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -79,7 +80,7 @@ impl Holder<'_> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Identities<M, R> {
+impl Identities {
     /// They may do what their holder may and the policy allows too.
     pub async fn make_temporary(
         &self,

@@ -12,7 +12,7 @@ use super::*;
 use crate::environment::Environment;
 use crate::object::testing::{DRIVES, TestMailbox, TestStore};
 
-type Core = Identities<TestMailbox, SimRuntime>;
+type Core = Identities;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 const KEY: [u8; 32] = [7; 32];
@@ -363,7 +363,9 @@ async fn look_forever(core: Core, acknowledged: Acknowledged) {
                 (began.since(since)).as_millis()
             );
         }
-        runtime.sleep(runtime.delay(Duration::ZERO..Duration::from_millis(60))).await;
+        runtime
+            .sleep(core.store.sim_runtime().delay(Duration::ZERO..Duration::from_millis(60)))
+            .await;
     }
 }
 
@@ -405,7 +407,9 @@ fn rights_end_and_begin_everywhere_when_that_is_acknowledged() {
                     acknowledged.set(Some((enabled, runtime.now())));
                     counted.set(counted.get() + 1);
                 }
-                runtime.sleep(runtime.delay(Duration::ZERO..Duration::from_secs(2))).await;
+                runtime
+                    .sleep(core.store.sim_runtime().delay(Duration::ZERO..Duration::from_secs(2)))
+                    .await;
             }
         });
         acknowledged_in_all += count.get();

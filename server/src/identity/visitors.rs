@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -59,7 +60,7 @@ pub(super) fn abridged(guest: &Guest) -> Guest {
     Guest { name: guest.name.clone(), source, says: BTreeMap::new() }
 }
 
-impl<M: Mailbox, R: Runtime> Identities<M, R> {
+impl Identities {
     /// The visit of a guest who gets a token that `expires_ms`. `None` where that cannot be noted: people
     /// sign in also while nothing can be written.
     pub(super) async fn note_visit(&self, guest: &Guest, expires_ms: u64) -> Option<String> {

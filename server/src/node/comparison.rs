@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
 
@@ -18,12 +19,7 @@ pub const INTERVAL: Duration = Duration::from_secs(24 * 3600);
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Runs for as long as the core does.
-pub async fn compare_forever<M: Mailbox, R: Runtime>(
-    store: Store<M, R>,
-    set: SetIndex,
-    seats: Seats,
-    interval: Duration,
-) {
+pub async fn compare_forever(store: Store, set: SetIndex, seats: Seats, interval: Duration) {
     loop {
         store.runtime().sleep(CHECK_INTERVAL.min(interval)).await;
         if has_first_that_answers(&store, set, &seats).await
@@ -34,11 +30,7 @@ pub async fn compare_forever<M: Mailbox, R: Runtime>(
     }
 }
 
-async fn compare_if_due<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    set: SetIndex,
-    interval: Duration,
-) -> Result<()> {
+async fn compare_if_due(store: &Store, set: SetIndex, interval: Duration) -> Result<()> {
     let mut schedule = store.comparison_schedule(set).await?;
     if !schedule.is_due(store.runtime().wall().0, interval) {
         return Ok(());

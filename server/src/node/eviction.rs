@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{DriveStatus, Reply, Request};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -60,7 +61,7 @@ impl Eviction {
     }
 
     /// Notes which drives are offline, and removes them if that is due.
-    pub(super) async fn check<M: Mailbox, R: Runtime>(&mut self, store: &Store<M, R>) {
+    pub(super) async fn check(&mut self, store: &Store) {
         let (set, occupied) = (self.set, store.occupied(self.set));
         let replies = store.poll(set, occupied, ANSWER_DEADLINE, || Request::Status).await;
         let status = |(drive, reply)| match reply {
@@ -99,11 +100,7 @@ impl Eviction {
 }
 
 /// The versions and delete markers that a drive has in all buckets.
-async fn versions_on<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    set: SetIndex,
-    drive: DriveIndex,
-) -> Option<u64> {
+async fn versions_on(store: &Store, set: SetIndex, drive: DriveIndex) -> Option<u64> {
     let (mut after, mut versions) = (None, 0);
     loop {
         let request = || Request::Usage { after, limit: PAGE_BUCKETS };

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::upkeep::{Seats, has_first_that_answers};
@@ -45,11 +46,11 @@ impl ExpiryPace {
 }
 
 /// The passes that are under way, by bucket and rules.
-type Passes<M, R> = BTreeMap<(String, Edition), Pass<M, R>>;
+type Passes = BTreeMap<(String, Edition), Pass>;
 
 /// Runs for as long as the core does. `seats` are those of the first set.
-pub async fn expire_forever<M: Mailbox, R: Runtime>(
-    store: Store<M, R>,
+pub async fn expire_forever(
+    store: Store,
     seats: Seats,
     setting: impl Fn() -> ExpiryPace,
     announce: impl AsyncFn(&str, &Deletion, Deleted),
@@ -92,11 +93,7 @@ pub async fn expire_forever<M: Mailbox, R: Runtime>(
 }
 
 /// One for each bucket that has rules, if this node is to go through them.
-async fn renewed<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    seats: &Seats,
-    mut under_way: Passes<M, R>,
-) -> Passes<M, R> {
+async fn renewed(store: &Store, seats: &Seats, mut under_way: Passes) -> Passes {
     // That the first set cannot be read is logged by who watches its drives.
     let buckets = store.buckets().await.unwrap_or_default();
     let ruled: Vec<_> =
@@ -115,11 +112,11 @@ async fn renewed<M: Mailbox, R: Runtime>(
     passes
 }
 
-async fn renewed_sweep<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+async fn renewed_sweep(
+    store: &Store,
     seats: &Seats,
-    under_way: Option<TierSweep<M, R>>,
-) -> Option<TierSweep<M, R>> {
+    under_way: Option<TierSweep>,
+) -> Option<TierSweep> {
     let sweep = match under_way {
         None => TierSweep::begin(store).await.ok()??,
         Some(sweep) => sweep,
@@ -127,11 +124,7 @@ async fn renewed_sweep<M: Mailbox, R: Runtime>(
     has_first_that_answers(store, SYSTEM_SET, seats).await.then_some(sweep)
 }
 
-fn noted<M: Mailbox, R: Runtime, T>(
-    store: &Store<M, R>,
-    bucket: &str,
-    outcome: Result<T>,
-) -> Option<T> {
+fn noted<T>(store: &Store, bucket: &str, outcome: Result<T>) -> Option<T> {
     if let Some(error) = outcome.as_ref().err().filter(|error| **error != Error::NoSuchBucket) {
         tracing::warn!(bucket, %error, "lifecycle rules were not applied; will retry");
         store.count_expiry(|counts| counts.failures += 1);

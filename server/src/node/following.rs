@@ -11,7 +11,7 @@ use crate::settings::{self, Adjustable};
 
 /// Applies the environment's settings immediately, and stored settings as they change.
 pub(super) fn follow(
-    store: Store<CoreMailbox, GlommioRuntime>,
+    store: Store,
     overview: Overview,
     server: CoreServer,
     adjusted: Adjusted,

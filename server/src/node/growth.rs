@@ -7,7 +7,8 @@ pub(crate) mod moved;
 use std::cell::Cell;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::join;
@@ -25,7 +26,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const KEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs for as long as the core does, if there is anything to do for it.
-pub async fn grow_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex, seats: Seats) {
+pub async fn grow_forever(store: Store, set: SetIndex, seats: Seats) {
     if !store.has_grown() {
         return;
     }
@@ -35,11 +36,7 @@ pub async fn grow_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIn
 }
 
 /// Writes what has moved whenever that has changed. It goes on beside the work, whose walks may take days.
-async fn keep_forever<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    set: SetIndex,
-    moved: &Cell<Option<Moved>>,
-) {
+async fn keep_forever(store: &Store, set: SetIndex, moved: &Cell<Option<Moved>>) {
     let mut written = None;
     loop {
         store.runtime().sleep(KEEP_INTERVAL).await;
@@ -53,8 +50,8 @@ async fn keep_forever<M: Mailbox, R: Runtime>(
     }
 }
 
-struct Growth<'a, M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+struct Growth<'a> {
+    store: Store,
     set: SetIndex,
     /// The number of the assignment under which nothing was left to do for the set.
     at_rest: Option<u32>,
@@ -62,7 +59,7 @@ struct Growth<'a, M: Mailbox, R: Runtime> {
     moved: &'a Cell<Option<Moved>>,
 }
 
-impl<M: Mailbox, R: Runtime> Growth<'_, M, R> {
+impl Growth<'_> {
     async fn work_forever(mut self, seats: Seats) {
         let set = self.set;
         loop {

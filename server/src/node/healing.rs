@@ -11,7 +11,8 @@ mod triage;
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
 
@@ -31,7 +32,7 @@ const IDLE_FACTOR: u32 = 10;
 const RESTART_AFTER: Duration = Duration::from_secs(5);
 
 /// Runs for as long as the core does.
-pub async fn heal_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex, seats: Seats) {
+pub async fn heal_forever(store: Store, set: SetIndex, seats: Seats) {
     let mut healer = Healer::new(store.clone(), set, seats);
     loop {
         if !healer.triage.is_outdated() {
@@ -64,18 +65,18 @@ impl Band {
     const FIRST: Self = Self { lowest: i32::MIN, highest: 0 };
 }
 
-pub struct Healer<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub struct Healer {
+    store: Store,
     set: SetIndex,
-    scanner: Scanner<M, R>,
+    scanner: Scanner,
     triage: Triage,
-    jobs: Jobs<M, R>,
+    jobs: Jobs,
     report: Report,
     cycle: Cycle,
 }
 
-impl<M: Mailbox, R: Runtime> Healer<M, R> {
-    pub fn new(store: Store<M, R>, set: SetIndex, seats: Seats) -> Self {
+impl Healer {
+    pub fn new(store: Store, set: SetIndex, seats: Seats) -> Self {
         let now = store.runtime().now();
         Self {
             scanner: Scanner::new(store.clone(), set, seats.clone()),

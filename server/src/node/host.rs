@@ -297,12 +297,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     /// Supervises the location while the core runs. `silences` is shared by the node. `patience` is
     /// the grace period after start-up in which an empty location may still be mounted and damage
     /// may prove transient.
-    pub async fn watch<M: Mailbox>(
-        self: Rc<Self>,
-        store: Store<M, R>,
-        patience: Duration,
-        silences: Silences,
-    ) {
+    pub async fn watch(self: Rc<Self>, store: Store, patience: Duration, silences: Silences) {
         self.runtime.spawn(self.clone().guard_against_rollback(store.clone()));
         loop {
             self.runtime.sleep(LOOK_INTERVAL).await;
@@ -322,10 +317,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         (self.set, self.position)
     }
 
-    async fn watch_open<M: Mailbox>(
+    async fn watch_open(
         self: &Rc<Self>,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
         patience: Duration,
         silences: &Silences,
     ) {
@@ -451,7 +446,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         );
     }
 
-    async fn watch_down<M: Mailbox>(&self, store: &Store<M, R>, patience: Duration) {
+    async fn watch_down(&self, store: &Store, patience: Duration) {
         let found = self.bay.look().await;
         let now = self.runtime.now();
         let since = self.empty_since.get().filter(|_| found == Found::Blank);

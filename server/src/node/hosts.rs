@@ -95,7 +95,7 @@ pub(super) type Adjusted = Rc<RefCell<Adjustable>>;
 pub(super) fn keep_up(
     runtime: &GlommioRuntime,
     hosts: &Hosts,
-    store: &Store<CoreMailbox, GlommioRuntime>,
+    store: &Store,
     shared: &Shared,
     peers: Option<&NodePeers>,
     adjusted: &Adjusted,
@@ -160,7 +160,7 @@ pub(super) fn keep_up(
 /// first erasure set.
 pub(super) fn follow_rules(
     server: CoreServer,
-    store: &Store<CoreMailbox, GlommioRuntime>,
+    store: &Store,
     shared: &Shared,
     adjusted: &Adjusted,
 ) {

@@ -8,8 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Orphan, Request};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::join_all;
@@ -50,11 +51,7 @@ impl Window {
 
 /// Runs while the core does. Orphans from before a drive was opened are freed at once only if all
 /// drives are local: a writer on another node may still be running.
-pub async fn sweep_forever<M: Mailbox, R: Runtime>(
-    store: Store<M, R>,
-    set: SetIndex,
-    seats: Seats,
-) {
+pub async fn sweep_forever(store: Store, set: SetIndex, seats: Seats) {
     let mut window = Window::default();
     loop {
         sweep(&store, set, &seats, &mut window).await;
@@ -63,8 +60,8 @@ pub async fn sweep_forever<M: Mailbox, R: Runtime>(
 }
 
 /// Looks at the window. Answers what has been there for long enough, and on which drives.
-async fn look<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+async fn look(
+    store: &Store,
     set: SetIndex,
     seats: &Seats,
     window: &mut Window,
@@ -105,8 +102,8 @@ async fn look<M: Mailbox, R: Runtime>(
 
 /// Whether an orphan of `drives` stays. One that is being filled has shards whose records it has yet to learn. The
 /// voting drives tell which, but not of a version that is lost, and may be found again by these very shards.
-async fn stays<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+async fn stays(
+    store: &Store,
     set: SetIndex,
     (orphan, drives): &(Orphan, Vec<DriveIndex>),
 ) -> Result<bool, Error> {
@@ -119,12 +116,7 @@ async fn stays<M: Mailbox, R: Runtime>(
     Ok(!all_vote && store.may_be_of_lost(set, orphan).await?)
 }
 
-async fn sweep<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    set: SetIndex,
-    seats: &Seats,
-    window: &mut Window,
-) {
+async fn sweep(store: &Store, set: SetIndex, seats: &Seats, window: &mut Window) {
     let ripe = look(store, set, seats, window).await;
     if !ripe.is_empty()
         && let Err(error) = store.require_current(set).await

@@ -16,9 +16,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
-use basalt_engine::seam::{Clock, Runtime};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, WeakShared, join_all};
@@ -71,10 +72,10 @@ impl Overview {
     }
 
     /// Looks for as long as the core runs, logs changes of state, and sends each look to every core.
-    pub(super) async fn watch<M: Mailbox>(
+    pub(super) async fn watch(
         self,
         runtime: GlommioRuntime,
-        store: Store<M, GlommioRuntime>,
+        store: Store,
         looks: Outbox<Look>,
         cores: u16,
     ) {
@@ -102,11 +103,7 @@ impl Overview {
     }
 
     /// Only the maintenance check asks drives; the other answers come from the last look.
-    pub(super) async fn health<M: Mailbox, R: Runtime>(
-        &self,
-        store: &Store<M, R>,
-        question: Health,
-    ) -> HealthAnswer {
+    pub(super) async fn health(&self, store: &Store, question: Health) -> HealthAnswer {
         let mut answer = self.look(|sets| health(sets, &self.places, question));
         if question == Health::ClusterWithoutNode
             && let Err(obstacle) = self.check_maintenance(store).await
@@ -118,10 +115,7 @@ impl Overview {
     }
 
     /// The question needs no credentials, so callers that overlap share one check.
-    async fn check_maintenance<M: Mailbox, R: Runtime>(
-        &self,
-        store: &Store<M, R>,
-    ) -> Result<(), Obstacle> {
+    async fn check_maintenance(&self, store: &Store) -> Result<(), Obstacle> {
         let running = self.check.borrow().as_ref().and_then(WeakShared::upgrade);
         let check = running.unwrap_or_else(|| {
             let (store, places, slot) = (store.clone(), self.places.clone(), self.check.clone());

@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use basalt_engine::generation::is_turning;
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
 
@@ -21,8 +22,8 @@ pub const PAUSE: Duration = Duration::from_secs(120);
 const LOOKS: u32 = 8;
 
 /// Runs for as long as the core does.
-pub async fn purge_forever<M: Mailbox, R: Runtime>(
-    store: Store<M, R>,
+pub async fn purge_forever(
+    store: Store,
     set: SetIndex,
     seats: Seats,
     pause: Duration,

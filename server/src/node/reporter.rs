@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::units::DeploymentId;
 
@@ -15,13 +15,13 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The log forwarder, which runs on one core of the node.
 #[derive(Clone)]
-pub(super) struct Reporter(Rc<Webhooks<GlommioRuntime>>);
+pub(super) struct Reporter(Rc<Webhooks>);
 
 impl Reporter {
     /// Creates the forwarder. Lines logged during start-up are sent too.
     pub(super) fn new(
-        runtime: &GlommioRuntime,
-        webhooks: Rc<Webhooks<GlommioRuntime>>,
+        runtime: &RuntimeHandle,
+        webhooks: Rc<Webhooks>,
         deployment: DeploymentId,
     ) -> Self {
         let (clock, sender) = (runtime.clone(), Rc::clone(&webhooks));

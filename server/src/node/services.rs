@@ -69,12 +69,12 @@ pub(super) fn for_peers(
     })
 }
 
-pub(super) type CoreServer = s3::Server<CoreMailbox, GlommioRuntime>;
+pub(super) type CoreServer = s3::Server;
 
 pub(super) fn serve_s3(
     runtime: &GlommioRuntime,
     shared: &Shared,
-    store: Store<CoreMailbox, GlommioRuntime>,
+    store: Store,
     (overview, witness, frost): (Overview, Witness, Frost),
     pages: Pages,
 ) -> CoreServer {
@@ -133,7 +133,8 @@ pub(super) fn serve_s3(
         errands: errands::transport(runtime, config.authorities.clone()),
         lines: lines::dialer(config.authorities.clone()),
     };
-    let server = s3::Server::new(store.clone(), runtime.clone(), config.settings.clone(), node);
+    let server =
+        s3::Server::new(store.clone(), runtime.clone().into(), config.settings.clone(), node);
     if runtime.core() == CoreId(0) {
         runtime.spawn(store.wrap_anew_at_start());
         runtime.spawn(server.identities().clone().renew_keys_at_start());

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reach::Reach;
@@ -21,8 +22,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the set has a generation, and returns whether it lacked one at the call. `all_speak`
 /// says whether every node currently supports a protocol version.
-pub async fn finish<M: Mailbox, R: Runtime>(
-    store: Store<M, R>,
+pub async fn finish(
+    store: Store,
     set: SetIndex,
     seats: Seats,
     reach: Reach,
@@ -49,12 +50,12 @@ pub async fn finish<M: Mailbox, R: Runtime>(
 }
 
 /// Has this node refuse nodes that know no generations, if a set has one.
-pub fn refuse_earlier_releases<M: Mailbox, R: Runtime>(store: &Store<M, R>, reach: &Reach) {
+pub fn refuse_earlier_releases(store: &Store, reach: &Reach) {
     if is_upgraded(store) {
         reach.require(VERSION_OF_GENERATIONS);
     }
 }
 
-fn is_upgraded<M: Mailbox, R: Runtime>(store: &Store<M, R>) -> bool {
+fn is_upgraded(store: &Store) -> bool {
     store.sets().any(|set| store.generation(set) > 0)
 }

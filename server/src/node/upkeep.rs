@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use basalt_engine::checksum::crc64;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SET_DRIVES_MAX, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -76,7 +77,7 @@ impl Seats {
 /// Keeps the set's map current on each core of a set that spans several. Supervisors use their
 /// core's map, and the core may serve no request that would refresh it, so this task polls the
 /// drives in turn. Losses found by the core's comparisons are also known only to that core.
-pub async fn follow_map_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex) {
+pub async fn follow_map_forever(store: Store, set: SetIndex) {
     // A renewal may wait for a drive that hangs.
     store.runtime().spawn(fence_forever(store.clone(), set));
     for drive in (0..store.mailbox().drive_count(set) as u8).map(DriveIndex).cycle() {
@@ -85,7 +86,7 @@ pub async fn follow_map_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set:
     }
 }
 
-async fn fence_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex) {
+async fn fence_forever(store: Store, set: SetIndex) {
     loop {
         store.runtime().sleep(LOOK_INTERVAL).await;
         if let Err(error) = store.fence_writers_of_the_lost(set).await {
@@ -96,11 +97,7 @@ async fn fence_forever<M: Mailbox, R: Runtime>(store: Store<M, R>, set: SetIndex
 
 /// Frees the parts of deleted objects on the set's local drives, page by page, while the core runs.
 /// The next page follows sooner if the last one freed anything.
-pub async fn release_relocated_forever<M: Mailbox, R: Runtime>(
-    store: Store<M, R>,
-    set: SetIndex,
-    seats: Seats,
-) {
+pub async fn release_relocated_forever(store: Store, set: SetIndex, seats: Seats) {
     let (mut after, mut rest) = (None, SWEEP_INTERVAL);
     loop {
         store.runtime().clone().sleep(rest).await;
@@ -140,8 +137,8 @@ impl Default for UploadRest {
 
 /// Aborts a set's idle multipart uploads while the core runs, on the node with the first responding
 /// drive.
-pub async fn sweep_uploads_forever<M: Mailbox, R: Runtime>(
-    store: Store<M, R>,
+pub async fn sweep_uploads_forever(
+    store: Store,
     set: SetIndex,
     seats: Seats,
     setting: impl Fn() -> UploadRest,
@@ -173,11 +170,7 @@ pub async fn sweep_uploads_forever<M: Mailbox, R: Runtime>(
 }
 
 /// Whether the first drive of the set that answers is on this node.
-pub(super) async fn has_first_that_answers<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    set: SetIndex,
-    seats: &Seats,
-) -> bool {
+pub(super) async fn has_first_that_answers(store: &Store, set: SetIndex, seats: &Seats) -> bool {
     if seats.are_all_here() {
         return true;
     }

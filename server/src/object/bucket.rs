@@ -25,9 +25,10 @@ mod usage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::units::{
     DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, VersionId,
 };
@@ -80,7 +81,7 @@ pub(crate) fn bucket_key(name: &str) -> Key {
     Key::new(Keyspace::System, Incarnation::default(), &[NAME_PREFIX, name.as_bytes()].concat())
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     pub async fn bucket(&self, name: &str) -> Result<Bucket> {
         let drives = self.quorums(SYSTEM_SET).drives as u64;
         // The looks at one bucket are spread over the drives.

@@ -3,7 +3,8 @@
 //! Each version is deleted as by a separate request. An interrupted call leaves the remaining
 //! versions and can be repeated. Versions that the caller's `may_remove` refuses are kept.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
@@ -17,7 +18,7 @@ const PAGE: u32 = 1000;
 /// Times that a bucket is cleared into which others go on writing.
 const ATTEMPTS: u32 = 3;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Deletes a bucket and its contents.
     pub async fn delete_bucket_whole(
         &self,

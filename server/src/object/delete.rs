@@ -4,8 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Etag, Fields, Kind, Lineage, PayloadForm, Record};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, VersionId};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -50,7 +51,7 @@ impl Deleter {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Deletes an object or version. Also succeeds if it does not exist.
     pub async fn delete(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
         let (begun, bucket) = (self.runtime().now(), self.bucket(bucket).await?);
@@ -97,7 +98,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         deletion: &Deletion,
         deleter: Deleter,
     ) -> Result<Deleted> {
-        let delete = async |home: Home<M, R>| home.delete_at_home(bucket, deletion, deleter).await;
+        let delete = async |home: Home| home.delete_at_home(bucket, deletion, deleter).await;
         self.at_home_to_write(&bucket.name, &deletion.key, delete).await
     }
 
@@ -108,7 +109,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Home<M, R> {
+impl Home {
     async fn delete_at_home(
         &self,
         bucket: &Bucket,

@@ -13,8 +13,9 @@ pub(super) mod packages;
 
 use std::fmt;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Annex, Transform};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
 
@@ -74,7 +75,7 @@ pub enum Fault {
     Altered,
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Fails unless the request's encryption parameters match the envelope of the object or upload.
     pub fn check_key(&self, envelope: Option<&Envelope>) -> Result<()> {
         match (envelope.filter(|envelope| envelope.is_of_customer()), self.asked()) {

@@ -10,7 +10,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -66,8 +67,8 @@ pub struct Step {
     pub is_last: bool,
 }
 
-pub struct Pass<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub struct Pass {
+    store: Store,
     bucket: String,
     edition: Edition,
     rules: Rc<Rules>,
@@ -84,9 +85,9 @@ pub struct Pass<M: Mailbox, R: Runtime> {
     outages: Outages,
 }
 
-impl<M: Mailbox, R: Runtime> Pass<M, R> {
+impl Pass {
     /// Starts a pass. Returns `None` if the bucket has no rules.
-    pub async fn begin(store: &Store<M, R>, bucket: &str) -> Result<Option<Self>> {
+    pub async fn begin(store: &Store, bucket: &str) -> Result<Option<Self>> {
         let Some((edition, rules)) = store.rules(bucket).await? else { return Ok(None) };
         // Without it the pass is only longer.
         let bookmark = store.bucket_setting(bucket, BOOKMARK).await.unwrap_or_default();

@@ -2,8 +2,9 @@
 
 mod body;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
@@ -21,7 +22,7 @@ use super::upload::parts;
 use super::version::VersionName;
 pub use body::ObjectBody;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Returns the metadata of the current object or the given version.
     pub async fn head(
         &self,
@@ -40,7 +41,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         key: &Bytes,
         version: Option<VersionName>,
         select: impl FnOnce(&ObjectInfo) -> Option<Span>,
-    ) -> Result<(ObjectInfo, Option<ObjectBody<M, R>>)> {
+    ) -> Result<(ObjectInfo, Option<ObjectBody>)> {
         let object = self.object(bucket, key, version, true).await?;
         let info = object.info(self.asked());
         let Some(span) = select(&info) else { return Ok((info, None)) };
@@ -66,7 +67,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         key: &Bytes,
         version: Option<VersionName>,
         select: impl FnOnce(&ObjectInfo, &[ObjectPart]) -> Option<Span>,
-    ) -> Result<(ObjectInfo, Vec<ObjectPart>, Option<ObjectBody<M, R>>)> {
+    ) -> Result<(ObjectInfo, Vec<ObjectPart>, Option<ObjectBody>)> {
         let object = self.object(bucket, key, version, true).await?;
         let (info, parts) =
             (object.info(self.asked()), self.parts_of(&object.key, &object.record).await?);
@@ -132,7 +133,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         with_copy: bool,
     ) -> Result<Object> {
         let stored = Key::new(Keyspace::Objects, known.incarnation, key);
-        let find = async |home: Home<M, R>| {
+        let find = async |home: Home| {
             let (set, first) = (home.place.set, home.place.first_drive);
             let read = home.read_head(set, &stored, first, with_copy).await?;
             let version = match name {
@@ -167,7 +168,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         record: &Record,
         copy: Option<Bytes>,
         span: Span,
-    ) -> Result<ObjectBody<M, R>> {
+    ) -> Result<ObjectBody> {
         assert!(span.start <= span.end && span.end <= record.size());
         let (mut body, annex) = (ObjectBody::of(self, key), record.annex());
         match (envelope_of(&annex)?, &copy) {

@@ -13,7 +13,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ahash::AHashMap;
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::Ground;
@@ -54,14 +55,14 @@ pub(super) enum Right {
 /// A store bound to one key and its set for one request. Every step fails once the key has moved.
 /// Only [`Store::at_home`] creates it, from the assignment, so a request's operations on its key
 /// are methods of this type.
-pub(super) struct Home<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub(super) struct Home {
+    store: Store,
     pub place: Place,
 }
 
-impl<M: Mailbox, R: Runtime> Deref for Home<M, R> {
-    type Target = Store<M, R>;
-    fn deref(&self) -> &Store<M, R> {
+impl Deref for Home {
+    type Target = Store;
+    fn deref(&self) -> &Store {
         &self.store
     }
 }
@@ -122,7 +123,7 @@ pub(super) fn assignment_key() -> Key {
     Key::new(Keyspace::System, Incarnation::default(), b"assignment")
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// The key's location according to the cached assignment.
     pub fn place(&self, bucket: &str, key: &[u8]) -> Place {
         self.place_on(self.homes().known().set(self.partition(bucket, key)), bucket, key)
@@ -143,7 +144,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         bucket: &str,
         key: &[u8],
-        read: impl AsyncFn(Home<M, R>) -> Result<T>,
+        read: impl AsyncFn(Home) -> Result<T>,
     ) -> Result<T> {
         for _ in 0..MOVES_MAX {
             match read(self.home(bucket, key).await?).await {
@@ -159,7 +160,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         &self,
         bucket: &str,
         key: &[u8],
-        write: impl AsyncFn(Home<M, R>) -> Result<T>,
+        write: impl AsyncFn(Home) -> Result<T>,
     ) -> Result<T> {
         for _ in 0..MOVES_MAX {
             match write(self.home_to_write(bucket, key).await?).await {
@@ -170,7 +171,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         Err(Error::Moved)
     }
 
-    async fn home(&self, bucket: &str, key: &[u8]) -> Result<Home<M, R>> {
+    async fn home(&self, bucket: &str, key: &[u8]) -> Result<Home> {
         let assignment = self.assignment().await?;
         let partition = self.partition(bucket, key);
         let home = assignment.set(partition);
@@ -179,7 +180,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 
     /// The home of a key that may be written: not before a move of its partition is open.
-    pub(super) async fn home_to_write(&self, bucket: &str, key: &[u8]) -> Result<Home<M, R>> {
+    pub(super) async fn home_to_write(&self, bucket: &str, key: &[u8]) -> Result<Home> {
         loop {
             let home = self.home(bucket, key).await?;
             if !self.wait_for_opening(home.place.set).await? {

@@ -17,9 +17,10 @@ mod skipping;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{ListAfter, ListEntry, ListPage};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
@@ -35,7 +36,7 @@ use super::tier::stub::tier_of;
 /// Keys asked of a drive at once: one more than a client takes tells whether its listing goes on.
 const PAGE_KEYS: u32 = 1001;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     pub async fn list(&self, list: List) -> Result<Listing> {
         let bucket = self.bucket(&list.bucket).await?;
         let key = |name: &[u8]| Key::new(Keyspace::Objects, bucket.incarnation, name);
@@ -264,27 +265,18 @@ impl Range {
     }
 
     /// The entries of the next page that has any, which are all up to the last of them; none at the end.
-    pub(super) async fn next_page<M: Mailbox, R: Runtime>(
-        &mut self,
-        store: &Store<M, R>,
-    ) -> Result<VecDeque<Found>> {
+    pub(super) async fn next_page(&mut self, store: &Store) -> Result<VecDeque<Found>> {
         self.fill(store).await?;
         Ok(std::mem::take(&mut self.found))
     }
 
     /// The next live key and its record, for ranges without a delimiter.
-    pub(super) async fn next<M: Mailbox, R: Runtime>(
-        &mut self,
-        store: &Store<M, R>,
-    ) -> Result<Option<(Key, Record)>> {
+    pub(super) async fn next(&mut self, store: &Store) -> Result<Option<(Key, Record)>> {
         Ok(self.next_slot(store).await?.map(|(key, _, record)| (key, record)))
     }
 
     /// As [`Self::next`], with the slot of the record. Common prefixes are passed over.
-    pub(super) async fn next_slot<M: Mailbox, R: Runtime>(
-        &mut self,
-        store: &Store<M, R>,
-    ) -> Result<Option<(Key, Slot, Record)>> {
+    pub(super) async fn next_slot(&mut self, store: &Store) -> Result<Option<(Key, Slot, Record)>> {
         loop {
             self.fill(store).await?;
             match self.found.pop_front() {
@@ -303,10 +295,7 @@ impl Range {
     }
 
     /// As [`Self::next`], of what this set has: what is sealed comes as its seal.
-    pub(super) async fn next_here<M: Mailbox, R: Runtime>(
-        &mut self,
-        store: &Store<M, R>,
-    ) -> Result<Option<(Key, Record)>> {
+    pub(super) async fn next_here(&mut self, store: &Store) -> Result<Option<(Key, Record)>> {
         loop {
             self.fill(store).await?;
             match self.found.pop_front() {
@@ -341,7 +330,7 @@ impl Range {
     }
 
     /// Takes pages until there is an entry, or no more pages.
-    async fn fill<M: Mailbox, R: Runtime>(&mut self, store: &Store<M, R>) -> Result<()> {
+    async fn fill(&mut self, store: &Store) -> Result<()> {
         let store = &store.for_records();
         while self.found.is_empty() {
             let Some(after) = self.next.take() else { return Ok(()) };
@@ -377,11 +366,7 @@ impl Range {
     }
 
     /// Takes an entry that R voting drives agree on.
-    async fn take_agreed<M: Mailbox, R: Runtime>(
-        &mut self,
-        store: &Store<M, R>,
-        entry: ListEntry,
-    ) -> Result<()> {
+    async fn take_agreed(&mut self, store: &Store, entry: ListEntry) -> Result<()> {
         let position = entry.position();
         let Some((slot, record)) = entry.certified_alone() else {
             return self.look_into(store, position, vec![entry]).await;
@@ -409,9 +394,9 @@ impl Range {
     }
 
     /// Decides what one position of the merged pages is.
-    async fn settle_entry<M: Mailbox, R: Runtime>(
+    async fn settle_entry(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
         position: Key,
         entries: Vec<ListEntry>,
     ) -> Result<()> {
@@ -425,9 +410,9 @@ impl Range {
     }
 
     /// Finds out what a position is that the pages leave open.
-    async fn look_into<M: Mailbox, R: Runtime>(
+    async fn look_into(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
         position: Key,
         entries: Vec<ListEntry>,
     ) -> Result<()> {
@@ -451,11 +436,7 @@ impl Range {
     }
 
     /// The key's head if it is an entry, or what is current where only that is asked for.
-    async fn look_at<M: Mailbox, R: Runtime>(
-        &self,
-        store: &Store<M, R>,
-        key: &Key,
-    ) -> Result<Option<Head>> {
+    async fn look_at(&self, store: &Store, key: &Key) -> Result<Option<Head>> {
         let store = &store.for_records();
         let (set, read) = store.read_on(self.set, key).await?;
         let Some((slot, record)) = read.head().cloned() else { return Ok(None) };
@@ -468,12 +449,7 @@ impl Range {
     }
 
     /// Whether the key with that head is anything to a group: one without versions is not.
-    async fn counts<M: Mailbox, R: Runtime>(
-        &self,
-        store: &Store<M, R>,
-        key: &Key,
-        record: &Record,
-    ) -> Result<bool> {
+    async fn counts(&self, store: &Store, key: &Key, record: &Record) -> Result<bool> {
         if record.kind() != Kind::Removed {
             return Ok(true);
         }
@@ -485,9 +461,9 @@ impl Range {
     }
 
     /// Whether any key under the common prefix is live: a witness, or else whatever is there.
-    async fn group_is_live<M: Mailbox, R: Runtime>(
+    async fn group_is_live(
         &self,
-        store: &Store<M, R>,
+        store: &Store,
         prefix: &Key,
         entries: &[ListEntry],
     ) -> Result<bool> {

@@ -14,8 +14,9 @@ mod turn;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use basalt_engine::generation::{has_expired, is_turning};
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Refusal, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -37,8 +38,8 @@ const KEPT_MAX: usize = 1 << 16;
 const IN_FLIGHT: usize = 32;
 
 /// What the purge of a set remembers from round to round.
-pub struct Purge<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub struct Purge {
+    store: Store,
     set: SetIndex,
     /// So that nobody can choose names whose hashes are the same.
     salt: u128,
@@ -74,8 +75,8 @@ fn start_of(space: Keyspace, bucket: Incarnation) -> Key {
     Key::new(space, bucket, b"")
 }
 
-impl<M: Mailbox, R: Runtime> Purge<M, R> {
-    pub fn new(store: &Store<M, R>, set: SetIndex) -> Self {
+impl Purge {
+    pub fn new(store: &Store, set: SetIndex) -> Self {
         Self {
             store: store.for_records(),
             set,
@@ -196,7 +197,7 @@ fn done(reply: Reply) -> Option<()> {
     matches!(reply, Reply::Done).then_some(())
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Whether logs move between sets, or are about to.
     async fn may_move(&self) -> Result<bool> {
         if !self.has_grown() {

@@ -1,8 +1,9 @@
 //! The PUT path: read the bucket and the key, stage the body, decide the record, respond. Data
 //! written before the decision is invisible and reclaimable.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Annex, Etag, Fields, Kind, Layout, PayloadForm, Record};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot, VersionId};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::join;
@@ -24,7 +25,7 @@ use super::store::{Place, Store};
 use super::version::annex::check_annex;
 use super::version::{VersionName, Which};
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     pub async fn put(&self, put: Put, body: &mut impl Source) -> Result<Written> {
         self.put_annexed(put, Annex::default(), body).await
     }
@@ -50,7 +51,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     ) -> Result<Written> {
         let metadata = encode_metadata(&put.metadata, &put.tags);
         check_length(&metadata)?;
-        let look = async |home: Home<M, R>| {
+        let look = async |home: Home| {
             let (bucket, key, before) = home.look(&put.bucket, &put.key).await?;
             home.check_condition(home.place.set, &key, &before, &put.condition).await?;
             Ok((home, bucket, key, before))
@@ -141,7 +142,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Home<M, R> {
+impl Home {
     /// A bucket, and the head of a key in it. Both are asked for side by side where this core knows which
     /// life of the bucket's name it is probably about.
     async fn look(&self, bucket: &str, name: &[u8]) -> Result<(Bucket, Key, KeyRead)> {

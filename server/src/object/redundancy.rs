@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -91,7 +92,7 @@ pub(crate) struct Finding {
     pub(crate) error: Option<Error>,
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// The keys that any of these drives calls unsettled.
     pub(crate) async fn unsettled(&self, set: SetIndex, drives: DriveSet) -> Unsettled {
         let mut keys = BTreeMap::new();

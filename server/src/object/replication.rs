@@ -15,8 +15,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Fields, GivenId, Kind, Record};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, SetIndex, VersionId};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
@@ -122,7 +123,7 @@ fn time_after(record: &Record, head: Option<&Head>) -> u64 {
     record.modified_ms().max(before.map_or(0, |(_, head)| head.modified_ms() + 1))
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Sets the replication rules for every write that starts after this returns.
     pub async fn set_replication(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
         let new = rules.map(|_| Edition(self.runtime().random_u64()));

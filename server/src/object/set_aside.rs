@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace};
 use basalt_net::mailbox::Mailbox;
 
@@ -53,9 +54,9 @@ impl SetAside {
         self.count.get()
     }
 
-    pub(super) async fn add<M: Mailbox, R: Runtime>(
+    pub(super) async fn add(
         &self,
-        store: &Store<M, R>,
+        store: &Store,
         key: &Key,
         error: &(impl std::fmt::Display + ?Sized),
     ) {
@@ -65,8 +66,8 @@ impl SetAside {
 }
 
 /// The outcome of the work on `key`. A walk that sets items `aside` gets `None` for a failure, any other gets the failure.
-pub(super) async fn or_aside<M: Mailbox, R: Runtime, T>(
-    (store, aside): (&Store<M, R>, Option<&SetAside>),
+pub(super) async fn or_aside<T>(
+    (store, aside): (&Store, Option<&SetAside>),
     key: &Key,
     outcome: Result<T, Error>,
 ) -> Result<Option<T>, Error> {
@@ -79,7 +80,7 @@ pub(super) async fn or_aside<M: Mailbox, R: Runtime, T>(
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Logs that `job` skips an object for now.
     pub(crate) fn set_aside(
         &self,

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ahash::AHashMap;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Request, SetMap};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     DeploymentId, DriveIndex, Epoch, Incarnation, Key, PayloadId, SetIndex,
@@ -66,8 +67,8 @@ pub struct ClassParity {
 }
 
 /// One core's handle to the object store. Cheap to clone; all clones share the core's state.
-pub struct Store<M: Mailbox, R: Runtime> {
-    core: Rc<Core<M, R>>,
+pub struct Store {
+    core: Rc<Core>,
     right: Right,
     /// What the request says about encryption for which this clone was made.
     asked: Option<Rc<Asked>>,
@@ -75,16 +76,16 @@ pub struct Store<M: Mailbox, R: Runtime> {
     is_anonymous: bool,
 }
 
-impl<M: Mailbox, R: Runtime> Clone for Store<M, R> {
+impl Clone for Store {
     fn clone(&self) -> Self {
         self.by_right(self.right)
     }
 }
 
-struct Core<M, R> {
-    mailbox: M,
-    asking: Rc<Asking<R>>,
-    runtime: R,
+struct Core {
+    mailbox: Box<dyn Mailbox>,
+    asking: Rc<Asking>,
+    runtime: RuntimeHandle,
     deployment: DeploymentId,
     parity: RefCell<Vec<ClassParity>>,
     part_bytes_min: u64,
@@ -150,26 +151,30 @@ pub struct Place {
     pub first_drive: DriveIndex,
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
-    pub fn new(mailbox: M, runtime: R, deployment: Deployment) -> Self {
+impl Store {
+    pub fn new(
+        mailbox: impl Mailbox,
+        runtime: impl Into<RuntimeHandle>,
+        deployment: Deployment,
+    ) -> Self {
         let quorums = deployment.maps.iter().map(|map| Quorums::of(map.drive_count())).collect();
         Self::with_quorums(mailbox, runtime, deployment, quorums)
     }
 
     /// As [`Self::new`], with explicit quorums for each set, for tests.
     pub fn with_quorums(
-        mailbox: M,
-        runtime: R,
+        mailbox: impl Mailbox,
+        runtime: impl Into<RuntimeHandle>,
         deployment: Deployment,
         quorums: Vec<Quorums>,
     ) -> Self {
         assert_eq!(deployment.maps.len(), deployment.parity.len());
-        let sets = deployment.maps.len();
+        let (runtime, sets) = (runtime.into(), deployment.maps.len());
         let homes = Homes::new(deployment.founded_sets);
         let [writing, reading] = [(); 2].map(|()| Admission::new(deployment.admitted_bytes_max));
         let core = Core {
             asking: Asking::new(runtime.clone(), mailbox.holdup(), &quorums),
-            mailbox,
+            mailbox: Box::new(mailbox),
             runtime,
             deployment: deployment.id,
             parity: RefCell::new(deployment.parity),
@@ -240,10 +245,10 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         self.core.carrier.borrow().clone()
     }
 
-    pub fn runtime(&self) -> &R {
+    pub fn runtime(&self) -> &RuntimeHandle {
         &self.core.runtime
     }
-    pub(super) fn asking(&self) -> &Rc<Asking<R>> {
+    pub(super) fn asking(&self) -> &Rc<Asking> {
         &self.core.asking
     }
     pub(super) fn quotas(&self) -> &quota::Known {
@@ -310,11 +315,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     pub(super) fn hashing(&self) -> &Hashing {
         &self.core.hashing
     }
-    pub fn mailbox(&self) -> &M {
-        &self.core.mailbox
+    pub fn mailbox(&self) -> &dyn Mailbox {
+        &*self.core.mailbox
     }
 
-    pub fn sets(&self) -> impl Iterator<Item = SetIndex> + use<M, R> {
+    pub fn sets(&self) -> impl Iterator<Item = SetIndex> + use<> {
         let count = u16::try_from(self.core.quorums.len()).expect("fewer than 2^16 sets");
         (0..count).map(SetIndex)
     }

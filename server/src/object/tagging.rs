@@ -1,8 +1,9 @@
 //! Tagging of existing objects. The record is decided again with the new tags; the version keeps
 //! its id, time and payload.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Fields;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use super::replication::tab::Tab;
 use super::store::Store;
 use super::version::VersionName;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Replaces all tags of the current object or the given version. Returns the version's name if
     /// the bucket is versioned.
     pub async fn set_tags(
@@ -36,7 +37,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             owe_change(fields, tab, rules.as_deref(), key);
             Ok(())
         };
-        let tag = async |home: Home<M, R>| {
+        let tag = async |home: Home| {
             let tagged = home.describe_anew(&object, keeps_versions, name, change).await?;
             // A rule may have judged it by the tags that it had.
             if let Some(name) = tagged.filter(|_| found.rules.is_some()) {

@@ -1,5 +1,6 @@
 //! A store over simulated drives, for tests of the object layer and the layers above it.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -38,6 +39,17 @@ pub(crate) struct TestMailbox {
     pub(crate) way: Rc<Cell<Duration>>,
     /// Pages of listings that drives were asked for.
     pub(crate) pages: Rc<Cell<usize>>,
+}
+
+impl Store {
+    /// The mailbox of a store that [`TestStore`] created.
+    pub(crate) fn test_mailbox(&self) -> &TestMailbox {
+        (self.mailbox() as &dyn Any).downcast_ref().expect("the store of a test")
+    }
+
+    pub(crate) fn sim_runtime(&self) -> &SimRuntime {
+        &self.test_mailbox().runtime
+    }
 }
 
 impl Mailbox for TestMailbox {
@@ -92,7 +104,7 @@ pub(crate) struct TestStore {
     pub(crate) simulation: Simulation,
     pub(crate) runtime: SimRuntime,
     pub(crate) mailbox: TestMailbox,
-    pub(crate) store: Store<TestMailbox, SimRuntime>,
+    pub(crate) store: Store,
     deployment: Deployment,
 }
 
@@ -176,16 +188,16 @@ impl TestStore {
     }
 
     /// A store over the same drives that knows the maps which this one knows now, and nothing else.
-    pub(crate) fn other_core(&self) -> Store<TestMailbox, SimRuntime> {
+    pub(crate) fn other_core(&self) -> Store {
         self.core_over(self.mailbox.clone())
     }
 
     /// As [`Self::other_core`], whose requests alone take up to `way` to reach the drives.
-    pub(crate) fn distant_core(&self, way: Duration) -> Store<TestMailbox, SimRuntime> {
+    pub(crate) fn distant_core(&self, way: Duration) -> Store {
         self.core_over(TestMailbox { way: Rc::new(Cell::new(way)), ..self.mailbox.clone() })
     }
 
-    fn core_over(&self, mailbox: TestMailbox) -> Store<TestMailbox, SimRuntime> {
+    fn core_over(&self, mailbox: TestMailbox) -> Store {
         let maps = self.store.sets().map(|set| self.store.map(set)).collect();
         let deployment = Deployment { maps, ..self.deployment.clone() };
         Store::new(mailbox, self.runtime.clone(), deployment)
@@ -228,12 +240,12 @@ async fn form(
 }
 
 /// A record without payload.
-pub(crate) fn bare_record(store: &Store<TestMailbox, SimRuntime>, kind: Kind) -> Record {
+pub(crate) fn bare_record(store: &Store, kind: Kind) -> Record {
     Record::encode(&Fields { kind, ..store.tombstone().fields() })
 }
 
 /// Settles every key that any drive knows, twice, since settling one may change another.
-pub(crate) async fn settle_all(store: &Store<TestMailbox, SimRuntime>) {
+pub(crate) async fn settle_all(store: &Store) {
     let set = SetIndex(0);
     for _ in 0..2 {
         let mut keys = std::collections::BTreeSet::new();
@@ -252,7 +264,7 @@ pub(crate) async fn settle_all(store: &Store<TestMailbox, SimRuntime>) {
 }
 
 /// Frees every orphan that nothing needs, however young.
-pub(crate) async fn free_orphans(store: &Store<TestMailbox, SimRuntime>) {
+pub(crate) async fn free_orphans(store: &Store) {
     let set = SetIndex(0);
     for drive in (0..DRIVES).map(DriveIndex) {
         for orphan in store.orphans(set, drive).await.expect("it tells") {
@@ -262,11 +274,7 @@ pub(crate) async fn free_orphans(store: &Store<TestMailbox, SimRuntime>) {
 }
 
 /// The payloads of an object as they are on the drives.
-pub(crate) async fn stored(
-    store: &Store<TestMailbox, SimRuntime>,
-    bucket: &str,
-    key: &bytes::Bytes,
-) -> Vec<u8> {
+pub(crate) async fn stored(store: &Store, bucket: &str, key: &bytes::Bytes) -> Vec<u8> {
     let object = store.object(bucket, key, None, false).await.expect("it is there");
     let mut stored = Vec::new();
     for layout in store.parts_payloads(&object.key, &object.record).await.expect("all is well") {

@@ -16,7 +16,8 @@ mod transition;
 
 use std::rc::Rc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -51,7 +52,7 @@ pub enum Trip {
 pub type Carrier =
     Rc<dyn Fn(String, Trip) -> LocalBoxFuture<'static, std::result::Result<Bytes, String>>>;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     pub(super) async fn trip(&self, tier: &str, trip: Trip) -> Result<Bytes> {
         let made = match self.carrier() {
             Some(carrier) => carrier(tier.to_owned(), trip).await,

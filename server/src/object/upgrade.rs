@@ -7,8 +7,9 @@
 
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
@@ -23,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Between two looks: at first, and at the most.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Fails while there may be a node that could not read `what`, were it stored on the set.
     pub(super) async fn require_upgraded(&self, set: SetIndex, what: &'static str) -> Result<()> {
         match self.generation(set) > 0 || Box::pin(self.await_upgrade(set)).await {

@@ -18,9 +18,10 @@ pub(super) mod upload_sweep;
 
 use std::rc::Rc;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Annex, Fields, Kind, PayloadForm, Protection, Record, Transform};
 use basalt_engine::request::Certificate;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace, OperationId, Slot};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -282,14 +283,14 @@ pub(super) fn parse_id(id: &str) -> Result<u128> {
     parsed.ok_or(Error::NoSuchUpload)
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// The place of the upload that a client names.
     pub(super) async fn upload_named(
         &self,
         bucket: &str,
         key: &Bytes,
         id: &str,
-    ) -> Result<(Home<M, R>, UploadPlace)> {
+    ) -> Result<(Home, UploadPlace)> {
         match parse_id(id) {
             Ok(id) => self.upload_place(bucket, key, id).await,
             // Where the bucket is missing, that is what is wrong.
@@ -303,7 +304,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         bucket: &str,
         key: &Bytes,
         id: u128,
-    ) -> Result<(Home<M, R>, UploadPlace)> {
+    ) -> Result<(Home, UploadPlace)> {
         let found = self.bucket(bucket).await?;
         let home = self.home_to_write(bucket, key).await?;
         let names = UploadPlace::new(home.place, found.incarnation, key, id);

@@ -3,8 +3,9 @@
 //!
 //! Short values are stored in the record, so a listing returns them. Longer values are payloads.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Record;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace};
 use basalt_engine::veil::is_veiled;
 use basalt_net::mailbox::Mailbox;
@@ -41,10 +42,7 @@ impl Values {
     }
 
     /// A name without its folder, and the value; `None` at the end.
-    pub async fn next<M: Mailbox, R: Runtime>(
-        &mut self,
-        store: &Store<M, R>,
-    ) -> Result<Option<(String, Bytes)>> {
+    pub async fn next(&mut self, store: &Store) -> Result<Option<(String, Bytes)>> {
         while let Some((key, record)) = self.range.next(store).await? {
             let name = String::from_utf8_lossy(&key.name()[self.folder_bytes..]).into_owned();
             if let Some(value) = store.of_value(&key, Some(&record), None).await? {
@@ -55,7 +53,7 @@ impl Values {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     pub async fn value(&self, name: &str) -> Result<Option<Bytes>> {
         let key = value_key(name);
         let drives = self.quorums(SYSTEM_SET).drives as u64;

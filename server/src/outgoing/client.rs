@@ -3,7 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use futures_util::FutureExt;
 use http::header::AUTHORIZATION;
 
@@ -24,7 +25,7 @@ pub enum Service {
 }
 
 /// A runner that sends through `transport` by the rules for `service`.
-pub fn client(runtime: &impl Runtime, transport: &Rc<dyn Transport>, service: Service) -> Runner {
+pub fn client(runtime: &RuntimeHandle, transport: &Rc<dyn Transport>, service: Service) -> Runner {
     let (runtime, transport) = (runtime.clone(), Rc::clone(transport));
     let client = Rc::new(Client { runtime, transport, service });
     Rc::new(move |request| {
@@ -47,13 +48,13 @@ pub fn within_limit(response: Response, bytes_max: usize) -> Result<Response, Fa
     Ok(response)
 }
 
-struct Client<R> {
-    runtime: R,
+struct Client {
+    runtime: RuntimeHandle,
     transport: Rc<dyn Transport>,
     service: Service,
 }
 
-impl<R: Runtime> Client<R> {
+impl Client {
     async fn send(&self, request: &Errand) -> Result<Response, Fault> {
         let mut request = request.clone();
         if let Some(credentials) = url::basic_credentials(&request.to) {
@@ -132,7 +133,7 @@ mod tests {
         });
         let simulation = Simulation::new(1);
         let runtime = simulation.group();
-        let outcome = client(&runtime, &transport, service)(request(method, url));
+        let outcome = client(&runtime.clone().into(), &transport, service)(request(method, url));
         (simulation.block_on(&runtime, outcome), sent.take())
     }
 

@@ -10,7 +10,8 @@ mod settings;
 mod signed;
 mod walk;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Uri};
@@ -31,7 +32,7 @@ use crate::policy::Action;
 use bodies::Sent;
 use signed::Signed;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Whether the request is for the admin API. In a virtual-host request the path is always an
     /// object key.
     pub(super) fn is_administration(&self, uri: &Uri, headers: &HeaderMap) -> bool {
@@ -44,8 +45,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         (headers, body_sha256): (&HeaderMap, Option<&str>),
         arrival: Arrival,
         body: &mut Incoming<'_, B>,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let asked = Asked::of(method.as_str(), uri.path());
         // Clients learn from it which version to speak, before they can know that they may.
         if let Asked::OtherVersion(version) = asked {
@@ -176,7 +177,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         failure: &Failure,
         path: &str,
         request_id: &str,
-    ) -> Answer<M, R> {
+    ) -> Answer {
         let (code, message) = (failure.code.name(), &failure.message);
         tracing::debug!(path, request_id, code, %message);
         let mut answer = answer::json(failure.json(path, request_id, &self.inner.host_id));

@@ -6,7 +6,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -23,16 +24,16 @@ use crate::object::{self};
 /// So many bytes of an object are sent before more are verified: they are still in the processor's second cache then.
 const WARM_BYTES: usize = 256 << 10;
 
-pub(super) type Answer<M, R> = Response<AnswerBody<ObjectBody<M, R>, R>>;
+pub(super) type Answer = Response<AnswerBody<ObjectBody>>;
 
 /// A response body. The request is in progress until the body is dropped.
-pub(super) struct AnswerBody<S, R: Runtime> {
+pub(super) struct AnswerBody<S> {
     content: Content<S>,
     /// The size of a document that was built for this response. Object data is not counted here.
     document_bytes: usize,
     /// For a peer that pauses.
     keeper: Option<Box<dyn Fn()>>,
-    watch: Option<Rc<Watch<R>>>,
+    watch: Option<Rc<Watch>>,
     flight: Option<Flight>,
 }
 
@@ -62,7 +63,7 @@ pub(super) enum Broken {
     Length,
 }
 
-impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
+impl<S: object::Body + 'static> AnswerBody<S> {
     pub(super) fn empty() -> Self {
         Self::whole(Bytes::new())
     }
@@ -104,7 +105,7 @@ impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
     }
 
     /// The request ends, for `watch`, when this body is dropped.
-    pub(super) fn ends_request_of(&mut self, watch: Rc<Watch<R>>) {
+    pub(super) fn ends_request_of(&mut self, watch: Rc<Watch>) {
         watch.answer_begins(self.keeper.take());
         self.watch = Some(watch);
     }
@@ -115,7 +116,7 @@ impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
     }
 }
 
-impl<S, R: Runtime> Drop for AnswerBody<S, R> {
+impl<S> Drop for AnswerBody<S> {
     fn drop(&mut self) {
         if let Some(watch) = &self.watch {
             watch.request_ends();
@@ -127,7 +128,7 @@ impl<S, R: Runtime> Drop for AnswerBody<S, R> {
     }
 }
 
-impl<S: object::Body + 'static, R: Runtime> http_body::Body for AnswerBody<S, R> {
+impl<S: object::Body + 'static> http_body::Body for AnswerBody<S> {
     type Data = Bytes;
     type Error = Broken;
 
@@ -156,7 +157,7 @@ impl<S: object::Body + 'static, R: Runtime> http_body::Body for AnswerBody<S, R>
     }
 }
 
-impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
+impl<S: object::Body + 'static> AnswerBody<S> {
     fn poll_content(&mut self, task: &mut Context<'_>) -> Poll<Option<Result<Bytes, Broken>>> {
         let (next, remaining, warm) = match &mut self.content {
             Content::Whole(bytes) => return Poll::Ready(bytes.take().map(Ok)),
@@ -209,25 +210,25 @@ impl<S: object::Body + 'static, R: Runtime> AnswerBody<S, R> {
     }
 }
 
-pub(super) fn empty<M: Mailbox, R: Runtime>(status: StatusCode) -> Answer<M, R> {
+pub(super) fn empty(status: StatusCode) -> Answer {
     let mut answer = Response::new(AnswerBody::empty());
     *answer.status_mut() = status;
     answer
 }
 
-pub(super) fn xml<M: Mailbox, R: Runtime>(document: String) -> Answer<M, R> {
+pub(super) fn xml(document: String) -> Answer {
     let mut answer = Response::new(AnswerBody::document(Bytes::from(document)));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
     answer
 }
 
-pub(super) fn json<M: Mailbox, R: Runtime>(document: impl Into<Bytes>) -> Answer<M, R> {
+pub(super) fn json(document: impl Into<Bytes>) -> Answer {
     let mut answer = Response::new(AnswerBody::document(document.into()));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     answer
 }
 
-pub(super) fn text<M: Mailbox, R: Runtime>(text: String) -> Answer<M, R> {
+pub(super) fn text(text: String) -> Answer {
     let mut answer = Response::new(AnswerBody::document(Bytes::from(text)));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     answer
@@ -272,7 +273,7 @@ mod tests {
         length: u64,
     ) -> object::Result<(Vec<u8>, bool)> {
         let pieces = pieces.into_iter().map(|piece| piece.map(Bytes::from_static)).collect();
-        let body = run(AnswerBody::<Pieces, TestRuntime>::streamed(Pieces(pieces), length))?;
+        let body = run(AnswerBody::<Pieces>::streamed(Pieces(pieces), length))?;
         assert_eq!(body.size_hint().exact(), Some(length));
         let mut body = std::pin::pin!(body);
         let mut sent = Vec::new();
@@ -307,9 +308,10 @@ mod tests {
 
     #[test]
     fn what_has_no_end_ends_when_the_server_stops() {
-        let watch = Rc::new(Watch::new(TestRuntime::default(), Patience::default()));
+        let runtime = TestRuntime::default();
+        let watch = Rc::new(Watch::new(runtime.handle(), Patience::default()));
         let news = futures_util::stream::repeat(Bytes::from_static(b"news")).boxed_local();
-        let mut body = AnswerBody::<Pieces, TestRuntime>::endless(news);
+        let mut body = AnswerBody::<Pieces>::endless(news);
         body.ends_request_of(Rc::clone(&watch));
         assert_eq!(body.size_hint().exact(), None);
         let mut next = || run(std::future::poll_fn(|task| Pin::new(&mut body).poll_frame(task)));

@@ -7,7 +7,8 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -150,11 +151,11 @@ impl Expected {
 }
 
 /// The document that is the body of a request, verified.
-pub(super) async fn document<B: Body<Data = Bytes> + Unpin, R: Runtime>(
+pub(super) async fn document<B: Body<Data = Bytes> + Unpin>(
     request: &Request,
     payload: impl Into<Payload>,
     body: &mut B,
-    watch: &Watch<R>,
+    watch: &Watch,
 ) -> Result<Bytes, Failure> {
     let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
     RequestBody::new(body, watch, expected).document().await
@@ -162,13 +163,13 @@ pub(super) async fn document<B: Body<Data = Bytes> + Unpin, R: Runtime>(
 
 /// Like [`document`], but rejects a body above `bytes_max` with the error from `long`, without
 /// reading it.
-pub(super) async fn document_within<B: Body<Data = Bytes> + Unpin, R: Runtime>(
+pub(super) async fn document_within<B: Body<Data = Bytes> + Unpin>(
     bytes_max: usize,
     long: impl Fn() -> Failure,
     request: &Request,
     payload: impl Into<Payload>,
     body: &mut B,
-    watch: &Watch<R>,
+    watch: &Watch,
 ) -> Result<Bytes, Failure> {
     let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
     RequestBody::new(body, watch, expected).document_within(bytes_max, long).await
@@ -245,9 +246,9 @@ impl Check {
 }
 
 /// A body as it arrives.
-pub(super) struct RequestBody<'a, B, R: Runtime> {
+pub(super) struct RequestBody<'a, B> {
     incoming: &'a mut B,
-    watch: &'a Watch<R>,
+    watch: &'a Watch,
     expected: Expected,
     /// What the decoder has not taken yet.
     encoded: Bytes,
@@ -256,8 +257,8 @@ pub(super) struct RequestBody<'a, B, R: Runtime> {
     complete: bool,
 }
 
-impl<'a, B: Body<Data = Bytes> + Unpin, R: Runtime> RequestBody<'a, B, R> {
-    pub(super) fn new(incoming: &'a mut B, watch: &'a Watch<R>, expected: Expected) -> Self {
+impl<'a, B: Body<Data = Bytes> + Unpin> RequestBody<'a, B> {
+    pub(super) fn new(incoming: &'a mut B, watch: &'a Watch, expected: Expected) -> Self {
         Self { incoming, watch, expected, encoded: Bytes::new(), received: 0, complete: false }
     }
 
@@ -333,7 +334,7 @@ impl<'a, B: Body<Data = Bytes> + Unpin, R: Runtime> RequestBody<'a, B, R> {
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin, R: Runtime> Source for RequestBody<'_, B, R> {
+impl<B: Body<Data = Bytes> + Unpin> Source for RequestBody<'_, B> {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
         let Some(bytes) = self.advance().await? else {
             if self.expected.length.is_some_and(|length| length != self.received) {

@@ -1,6 +1,7 @@
 //! Handles requests to create, inspect, list and delete buckets.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::StatusCode;
@@ -29,12 +30,12 @@ const CREATED_IN: &str = "created-in";
 const LOCATION_BYTES_MAX: usize = 63;
 const ARN: HeaderName = HeaderName::from_static("x-amz-bucket-arn");
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn list_buckets(
         &self,
         request: &Request,
         admitted: Admitted,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let mut asker = admitted.asker;
         if asker.is_anonymous() {
             return Err(asker.refusal("Anonymous users cannot list buckets.".to_owned()));
@@ -96,8 +97,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         admitted: Admitted,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let Admitted { mut asker, payload } = admitted;
         asker.check_hope()?;
         let lock = lock::words::of_new_bucket(&request.headers)?;
@@ -202,7 +203,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let region = self.region_of(request.bucket()).await?;
         let mut answer = answer::empty(StatusCode::OK);
         let region = region.as_deref().unwrap_or(DEFAULT_REGION);
@@ -215,7 +216,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let name = request.bucket();
         let removed = |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
         self.await_removals_at_sites(name).await?;
@@ -257,7 +258,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let region = match self.region_of(request.bucket()).await {
             Err(failure) if failure.code == Code::NoSuchBucket => {
                 // minio-go asks this before anything else, and programs made with it compare the

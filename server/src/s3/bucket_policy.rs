@@ -4,7 +4,8 @@
 //! Where S3 and MinIO respond differently to a PUT, MinIO's clients (`mc`, its consoles and SDKs)
 //! get MinIO's response. Authorization and the meaning of a policy never depend on the client.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::StatusCode;
@@ -27,12 +28,12 @@ pub(super) const POLICY: &str = "policy";
 /// Longest policy with its white space.
 const BODY_BYTES_MAX: usize = 128 << 10;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn get_bucket_policy(
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let kept = self.store().bucket_setting(request.bucket(), POLICY).await?;
         let kept = kept.ok_or_else(|| Failure::of(Code::NoSuchBucketPolicy))?;
         let mut answer = answer::text(String::from_utf8_lossy(&kept).into_owned());
@@ -45,8 +46,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let bucket = request.bucket();
         let long = || too_large(BODY_BYTES_MAX, "with");
         let text = document_within(BODY_BYTES_MAX, long, request, authorized, body, watch).await?;
@@ -104,7 +105,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.store().set_bucket_setting(request.bucket(), POLICY, None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
@@ -113,7 +114,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let bucket = request.bucket();
         let is_public = match self.store().bucket_setting(bucket, POLICY).await? {
             None => false,

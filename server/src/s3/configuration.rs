@@ -1,7 +1,8 @@
 //! Handles bucket configuration documents: CORS rules, the public access block and ownership
 //! controls. A document is validated before it is stored, and returned in S3's format.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
@@ -78,13 +79,13 @@ impl Configuration {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn get_configuration(
         &self,
         request: &Request,
         _authorized: Authorized,
         which: Configuration,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let kept = self.store().bucket_setting(request.bucket(), which.setting()).await?;
         let kept = kept.ok_or_else(|| which.missing())?;
         Ok(answer::xml(String::from_utf8_lossy(&kept).into_owned()))
@@ -96,8 +97,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         authorized: Authorized,
         which: Configuration,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let text = document(request, authorized, body, watch).await?;
         self.configure_bucket(request.bucket(), which, &text).await?;
         Ok(answer::empty(StatusCode::OK))
@@ -120,7 +121,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         _authorized: Authorized,
         which: Configuration,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.store().set_bucket_setting(request.bucket(), which.setting(), None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }

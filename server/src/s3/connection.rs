@@ -16,7 +16,8 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::body::{Body, Incoming};
@@ -36,7 +37,7 @@ const HEAD_BYTES_MAX: usize = 30 << 10;
 const DROPPED_BYTES: usize = 16 << 10;
 const DROPPED_AT_ONCE: usize = 16;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Serves requests of `peer` on `stream` until either side closes it. Once `stop` resolves, the request
     /// in progress is finished and no other is taken. Up to `buffer_bytes` are read ahead.
     pub async fn serve_connection<S>(
@@ -64,7 +65,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         serve(stream, &self.inner.runtime, seen, buffer_bytes, service, stop).await;
     }
 
-    fn watch_connection(&self, peer: IpAddr) -> Rc<Watch<R>> {
+    fn watch_connection(&self, peer: IpAddr) -> Rc<Watch> {
         let memory = self.inner.request_memory.account(peer);
         Rc::new(Watch::new(self.inner.runtime.clone(), self.inner.patience).with_memory(memory))
     }
@@ -117,16 +118,15 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-async fn serve<S, R, F, B>(
+async fn serve<S, F, B>(
     stream: S,
-    runtime: &R,
-    seen: Seen<R>,
+    runtime: &RuntimeHandle,
+    seen: Seen,
     buffer_bytes: usize,
     service: F,
     stop: impl Future<Output = ()>,
 ) where
     S: Read + Write + Unpin,
-    R: Runtime,
     F: HttpService<Incoming, ResBody = B, Error = Infallible>,
     B: Body + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -194,23 +194,23 @@ enum Event {
 }
 
 /// The timeout state and counters that track a stream's progress.
-struct Seen<R> {
-    watch: Rc<Watch<R>>,
+struct Seen {
+    watch: Rc<Watch>,
     tally: Rc<Tally>,
     /// Whether somebody needs what a paused answer holds.
     lacks_room: Box<dyn Fn() -> bool>,
 }
 
 /// A stream that reports its progress to the timeout state and counters.
-struct Watched<S, R> {
+struct Watched<S> {
     stream: S,
-    watch: Rc<Watch<R>>,
+    watch: Rc<Watch>,
     tally: Rc<Tally>,
     /// Nothing more is sent.
     is_shut: bool,
 }
 
-impl<S: Read + Unpin, R> Watched<S, R> {
+impl<S: Read + Unpin> Watched<S> {
     /// Reads and drops what comes until the peer closes.
     fn poll_end(&mut self, task: &mut Context<'_>) -> Poll<()> {
         let mut memory = [0; DROPPED_BYTES];
@@ -226,7 +226,7 @@ impl<S: Read + Unpin, R> Watched<S, R> {
     }
 }
 
-impl<S: Read + Unpin, R: Runtime> Read for Watched<S, R> {
+impl<S: Read + Unpin> Read for Watched<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
@@ -240,7 +240,7 @@ impl<S: Read + Unpin, R: Runtime> Read for Watched<S, R> {
     }
 }
 
-impl<S: Write + Unpin, R: Runtime> Watched<S, R> {
+impl<S: Write + Unpin> Watched<S> {
     fn note<T>(
         &self,
         progress: Poll<io::Result<T>>,
@@ -258,7 +258,7 @@ impl<S: Write + Unpin, R: Runtime> Watched<S, R> {
     }
 }
 
-impl<S: Read + Write + Unpin, R: Runtime> Write for Watched<S, R> {
+impl<S: Read + Write + Unpin> Write for Watched<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,

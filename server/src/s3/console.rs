@@ -17,7 +17,8 @@ use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -82,22 +83,22 @@ impl Permits {
 }
 
 /// One request to the console, without its body.
-struct Visit<M: Mailbox, R: Runtime> {
-    server: Server<M, R>,
+struct Visit {
+    server: Server,
     console: Rc<Console>,
     head: Parts,
     query: Query,
     arrival: Arrival,
-    watch: Rc<Watch<R>>,
+    watch: Rc<Watch>,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn respond_as_console(
         &self,
         console: &Rc<Console>,
         request: http::Request<Incoming>,
         peer: IpAddr,
-        watch: &Rc<Watch<R>>,
+        watch: &Rc<Watch>,
     ) -> Reply {
         let (head, mut body) = request.into_parts();
         let arrival = self.arrival(&head, peer);
@@ -142,7 +143,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         method: &Method,
         uri: &Uri,
         headers: &HeaderMap,
-    ) -> Option<Answer<M, R>> {
+    ) -> Option<Answer> {
         let site = self.inner.console.as_ref().filter(|_| method == Method::GET)?;
         let is_meant = match (uri.path(), uri.query()) {
             ("/", None) => {
@@ -164,7 +165,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Visit<M, R> {
+impl Visit {
     async fn answer(self, body: &mut Incoming) -> Result<Reply, Failure> {
         let Some(call) = self.head.uri.path().strip_prefix("/api/") else { return self.file() };
         let asked = (self.head.method.as_str(), call);

@@ -2,7 +2,8 @@
 //!
 //! The copy reads a single version of the source, so concurrent writes to its key are not visible.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
@@ -36,12 +37,12 @@ pub(super) struct Origin {
     version: Option<VersionName>,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn copy_object(
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let headers = &request.headers;
         let origin = request.origin();
         let replaces = replaces_metadata(headers)?;
@@ -106,7 +107,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let number = part_number(request.parameter("partNumber").unwrap_or_default())?;
         let range = request.header("x-amz-copy-source-range").map(parse_range).transpose()?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
@@ -134,7 +135,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         origin: &Origin,
         headers: &HeaderMap,
         range: Option<Span>,
-    ) -> Result<(ObjectInfo, Option<ObjectBody<M, R>>), Failure> {
+    ) -> Result<(ObjectInfo, Option<ObjectBody>), Failure> {
         let conditions = ReadConditions::of_copy(headers)?;
         let Origin { bucket, key, version } = origin;
         let store = self.store_to_copy_from(headers)?;
@@ -155,12 +156,12 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     async fn find_source(
-        store: &Store<M, R>,
+        store: &Store,
         authorized: &Authorized,
         origin: &Origin,
         conditions: &ReadConditions<'_>,
         range: Option<Span>,
-    ) -> Result<(ObjectInfo, Option<ObjectBody<M, R>>), Failure> {
+    ) -> Result<(ObjectInfo, Option<ObjectBody>), Failure> {
         let mut refusal = None;
         let select = |info: &ObjectInfo| {
             if let Err(error) = store.check_key(info.envelope.as_ref()) {
@@ -192,7 +193,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         refusal.map_or(Ok((info, body)), Err)
     }
 
-    fn copied(&self, root: &'static str, written: &Written, source: &ObjectInfo) -> Answer<M, R> {
+    fn copied(&self, root: &'static str, written: &Written, source: &ObjectInfo) -> Answer {
         let mut xml = Writer::s3(root);
         xml.text("LastModified", &date::iso(self.inner.runtime.wall().0));
         xml.text("ETag", &format!("\"{}\"", written.etag));

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::HeaderMap;
@@ -53,14 +54,14 @@ struct Entry {
     deletion: Result<Deletion, Failure>,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn delete_objects<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         admitted: Admitted,
         body: &mut Incoming<'_, B>,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let Admitted { asker, payload } = admitted;
         asker.check_hope()?;
         let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;

@@ -3,7 +3,8 @@
 //! Invariants: an encryption header is either honoured or rejected. An SSE-C key is accepted only
 //! over HTTPS and never appears in a response.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -60,9 +61,9 @@ pub(super) fn is_spoken_of(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| name.as_str().starts_with(ALGORITHM))
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Returns a store handle that encrypts an object or part as these headers request.
-    pub(super) fn store_to_write(&self, headers: &HeaderMap) -> Result<Store<M, R>, Failure> {
+    pub(super) fn store_to_write(&self, headers: &HeaderMap) -> Result<Store, Failure> {
         if !is_spoken_of(headers) {
             return Ok(self.store().clone());
         }
@@ -77,7 +78,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     /// Returns a store handle for reading an object with these encryption headers.
-    pub(super) fn store_to_read(&self, headers: &HeaderMap) -> Result<Store<M, R>, Failure> {
+    pub(super) fn store_to_read(&self, headers: &HeaderMap) -> Result<Store, Failure> {
         if !is_spoken_of(headers) {
             return Ok(self.store().clone());
         }
@@ -89,7 +90,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     /// Returns a store handle for reading a copy source with these encryption headers.
-    pub(super) fn store_to_copy_from(&self, headers: &HeaderMap) -> Result<Store<M, R>, Failure> {
+    pub(super) fn store_to_copy_from(&self, headers: &HeaderMap) -> Result<Store, Failure> {
         Ok(self.store().under(self.of_customer(headers, CUSTOMER_OF_SOURCE)?))
     }
 
@@ -132,7 +133,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let bucket = self.store().bucket(request.bucket()).await?;
         let none = || Failure::of(Code::ServerSideEncryptionConfigurationNotFound);
         Ok(answer::xml(self.encryption_document(&bucket).await?.ok_or_else(none)?))
@@ -181,7 +182,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.store().set_encryption(request.bucket(), None, None).await?;
         self.store().block_customer_keys(request.bucket(), None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
@@ -249,11 +250,7 @@ fn checked_context(text: &str) -> Result<String, Failure> {
 }
 
 /// Adds the response headers that describe the encryption of an object or upload.
-pub(super) fn tell<M: Mailbox, R: Runtime>(
-    answer: &mut Answer<M, R>,
-    envelope: Option<&Envelope>,
-    asked: &HeaderMap,
-) {
+pub(super) fn tell(answer: &mut Answer, envelope: Option<&Envelope>, asked: &HeaderMap) {
     let mut set = |name, value: &str| answer::set(answer, HeaderName::from_static(name), value);
     match envelope.map(Envelope::encryption) {
         None => {}

@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::HeaderMap;
 
@@ -32,8 +33,8 @@ use rules::Rules;
 const AGENT_OF_EXPIRY: &str = "Internal: [ILM-Expiry]";
 
 /// The event notification state of one core.
-pub(super) struct Events<R: Runtime> {
-    pub(super) targets: Webhooks<R>,
+pub(super) struct Events {
+    pub(super) targets: Webhooks,
     pub(super) listeners: Rc<Listeners>,
     /// By bucket.
     rules: RefCell<BTreeMap<String, Remembered>>,
@@ -43,8 +44,8 @@ pub(super) struct Events<R: Runtime> {
     node: String,
 }
 
-impl<R: Runtime> Events<R> {
-    pub(super) fn new(targets: Webhooks<R>, node: String) -> Self {
+impl Events {
+    pub(super) fn new(targets: Webhooks, node: String) -> Self {
         let (listeners, rules, sequencer, listening) = Default::default();
         Self { targets, listeners, rules, sequencer, listening, node }
     }
@@ -68,7 +69,7 @@ impl Occasion {
 /// What happened, in which bucket, to which key.
 type What<'a> = (Kind, &'a str, &'a [u8]);
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Whether [`Self::learn_rules`] has anything to do for a request.
     pub(super) fn needs_rules(&self, request: &Request) -> bool {
         use Operation as O;

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::Server;
@@ -23,7 +24,7 @@ pub(super) struct Extras {
     tags: Tags,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Returns the metadata and tags of each listed version, in order, or nothing if they were not
     /// requested.
     pub(super) async fn extras<'a>(

@@ -9,7 +9,8 @@ use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use bytes::{Bytes, BytesMut};
 use futures_channel::mpsc;
 use futures_util::FutureExt;
@@ -110,9 +111,9 @@ pub(super) fn boundary(content_type: &str) -> Result<&str, Failure> {
 }
 
 /// Reads the fields; the file begins where this ends. `length` is that of the whole request.
-pub(super) async fn read<'a, B: Body<Data = Bytes> + Unpin, R: Runtime>(
+pub(super) async fn read<'a, B: Body<Data = Bytes> + Unpin>(
     incoming: &'a mut B,
-    watch: &Watch<R>,
+    watch: &Watch,
     boundary: &str,
     length: u64,
 ) -> Result<(Form, File<'a, B>), Failure> {
@@ -161,9 +162,9 @@ pub(super) async fn read<'a, B: Body<Data = Bytes> + Unpin, R: Runtime>(
     Ok((form, file))
 }
 
-async fn next<B: Body<Data = Bytes> + Unpin, R: Runtime>(
+async fn next<B: Body<Data = Bytes> + Unpin>(
     incoming: &mut B,
-    watch: &Watch<R>,
+    watch: &Watch,
 ) -> Result<Option<Bytes>, Failure> {
     loop {
         let frame = std::future::poll_fn(|task| {
@@ -275,7 +276,7 @@ fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
 impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
     /// Determines the file size, buffering the rest of a short form. Call it only after
     /// authorization.
-    pub(super) async fn begin<R: Runtime>(&mut self, watch: &Watch<R>) -> Result<(), Failure> {
+    pub(super) async fn begin(&mut self, watch: &Watch) -> Result<(), Failure> {
         if self.rest <= WHOLE_BYTES_MAX {
             return self.take_whole(watch).await;
         }
@@ -303,7 +304,7 @@ impl<B: Body<Data = Bytes> + Unpin> File<'_, B> {
         (self.state == State::Broken).then(|| malformed(text))
     }
 
-    async fn take_whole<R: Runtime>(&mut self, watch: &Watch<R>) -> Result<(), Failure> {
+    async fn take_whole(&mut self, watch: &Watch) -> Result<(), Failure> {
         watch.reserve(self.rest).await?;
         self.pending.reserve((self.rest as usize).saturating_sub(self.pending.len()));
         while let Some(bytes) = next(self.incoming, watch).await? {
@@ -402,7 +403,8 @@ mod tests {
     type Outcome = Result<(Form, Result<Vec<u8>, Code>), Code>;
 
     fn read_pieces(body: &[u8], piece: usize) -> Outcome {
-        let watch = Watch::new(TestRuntime::default(), Patience::default());
+        let runtime = TestRuntime::default();
+        let watch = Watch::new(runtime.handle(), Patience::default());
         let mut frames = Frames::of(body.chunks(piece));
         run(async {
             let (form, mut file) = read(&mut frames, &watch, "B", body.len() as u64)

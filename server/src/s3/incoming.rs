@@ -4,7 +4,8 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 use http_body::{Body, Frame};
@@ -46,10 +47,7 @@ impl<'a, B: Body> Incoming<'a, B> {
 impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
     /// Buffers the whole body for later reading and returns its SHA-256 in hexadecimal, or `None`
     /// if it is too long.
-    pub(super) async fn hold<R: Runtime>(
-        &mut self,
-        watch: &Watch<R>,
-    ) -> Result<Option<String>, Failure> {
+    pub(super) async fn hold(&mut self, watch: &Watch) -> Result<Option<String>, Failure> {
         if self.body.size_hint().lower() > HELD_BYTES_MAX as u64 {
             return Ok(None);
         }
@@ -75,11 +73,11 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
     }
 
     /// Like [`Self::hold`], but buffers a longer body in a temporary file.
-    pub(super) async fn spool<R: Runtime>(
+    pub(super) async fn spool(
         &mut self,
         (spool, client): (&Spool, ClientAddress),
-        runtime: &R,
-        watch: &Watch<R>,
+        runtime: &RuntimeHandle,
+        watch: &Watch,
     ) -> Result<String, Failure> {
         check_size(self.body.size_hint().lower())?;
         watch.reserve(PIECE_BYTES as u64).await?;
@@ -108,7 +106,7 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
     }
 
     /// Discards a short unread remainder so that the connection can be reused.
-    pub(super) async fn drain<R: Runtime>(&mut self, watch: &Watch<R>) {
+    pub(super) async fn drain(&mut self, watch: &Watch) {
         if self.body.size_hint().lower() > DRAIN_BYTES_MAX as u64 {
             return;
         }
@@ -122,9 +120,9 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
     }
 
     /// The next bytes from the connection.
-    async fn next<R: Runtime>(
+    async fn next(
         &mut self,
-        watch: &Watch<R>,
+        watch: &Watch,
     ) -> Result<Option<Result<Bytes, B::Error>>, SourceError> {
         let frame =
             poll_fn(|task| watch.poll_body(task, |task| Pin::new(&mut *self).poll_frame(task)));

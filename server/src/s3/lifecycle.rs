@@ -2,7 +2,8 @@
 
 pub(super) mod document;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::{HeaderName, StatusCode};
 
@@ -20,12 +21,12 @@ const MINIMUM_SIZE: HeaderName =
 /// The first is the default: objects of any size are transitioned.
 const MINIMUM_SIZES: [&str; 2] = ["varies_by_storage_class", "all_storage_classes_128K"];
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn get_lifecycle(
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let rules = self.store().presented_rules(request.bucket()).await?;
         let (rules, Presentation { minimum_size, filters }) =
             rules.ok_or_else(|| Failure::of(Code::NoSuchLifecycleConfiguration))?;
@@ -38,7 +39,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         text: &[u8],
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let minimum_size = request.header(MINIMUM_SIZE.as_str());
         if let Some(other) = minimum_size.filter(|value| !MINIMUM_SIZES.contains(value)) {
             let text = format!("{MINIMUM_SIZE} must be {}.", MINIMUM_SIZES.join(" or "));
@@ -74,7 +75,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.store().set_rules(request.bucket(), None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
@@ -83,7 +84,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// be noncurrent.
     pub(super) async fn tell_expiry(
         &self,
-        answer: &mut Answer<M, R>,
+        answer: &mut Answer,
         request: &Request,
         info: &ObjectInfo,
     ) {
@@ -98,7 +99,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Adds the expiration header to a write response.
     pub(super) async fn tell_written_expiry(
         &self,
-        answer: &mut Answer<M, R>,
+        answer: &mut Answer,
         request: &Request,
         written: &Written,
     ) {

@@ -1,6 +1,7 @@
 //! Handles ListObjects and ListObjectsV2, which list a bucket's current objects.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -43,12 +44,12 @@ pub(super) struct Shown {
     url_encoded: bool,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn list_objects(
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.list(Page::of(request, Form::V1)?, &authorized.asker()).await
     }
 
@@ -56,11 +57,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.list(Page::of(request, Form::V2)?, &authorized.asker()).await
     }
 
-    async fn list(&self, page: Page<'_>, asker: &Asker) -> Result<Answer<M, R>, Failure> {
+    async fn list(&self, page: Page<'_>, asker: &Asker) -> Result<Answer, Failure> {
         let after = page.after()?;
         check_key(page.prefix.as_bytes())?;
         if let Some(ListFrom::Key(from) | ListFrom::Prefix(from)) = &after {

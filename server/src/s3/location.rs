@@ -1,7 +1,8 @@
 //! Builds an object's full URL as the client sees it, for the Location of completed multipart and
 //! POST uploads.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::header::HOST;
 use http::{HeaderMap, Uri};
@@ -25,7 +26,7 @@ impl PublicUrl {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) fn location(&self, headers: &HeaderMap, bucket: &str, key: &[u8]) -> String {
         let mut path = Vec::with_capacity(key.len());
         encode_into(key, true, &mut path);

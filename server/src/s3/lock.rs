@@ -3,8 +3,9 @@
 
 pub(super) mod words;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Annex, Protection};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::{HeaderMap, StatusCode};
 
@@ -22,12 +23,12 @@ use crate::policy::Action;
 
 const BYPASS: &str = "x-amz-bypass-governance-retention";
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn get_lock(
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let lock = self.store().bucket(request.bucket()).await?.lock;
         let lock = lock.ok_or_else(|| Failure::of(Code::ObjectLockConfigurationNotFound))?;
         Ok(answer::xml(words::lock_document(lock)))
@@ -37,7 +38,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         document: &[u8],
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.set_lock(request.bucket(), words::parse_lock(document)?).await?;
         Ok(answer::empty(StatusCode::OK))
     }
@@ -64,7 +65,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let (bucket, key) = (request.bucket(), request.key());
         self.require_lock(bucket).await?;
         let info = self.store().head(bucket, key, version_asked(request)?).await?;
@@ -86,7 +87,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         mut asker: Asker,
         document: &[u8],
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let (bucket, key, now_ms) = (request.bucket(), request.key(), self.inner.runtime.wall().0);
         let (action, asked) = match request.operation {
             Operation::PutLegalHold => (Action::PutObjectLegalHold, words::parse_hold(document)),
@@ -110,7 +111,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         asked: words::Asked,
         may_govern: bool,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let (bucket, key) = (request.bucket(), request.key());
         let name = match version_asked(request)? {
             Some(name) => name,
@@ -167,7 +168,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     /// Adds the retention and legal hold headers that the caller may read.
     pub(super) async fn tell_protection(
         &self,
-        answer: &mut Answer<M, R>,
+        answer: &mut Answer,
         request: &Request,
         authorized: &Authorized,
         info: &ObjectInfo,

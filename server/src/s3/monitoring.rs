@@ -3,7 +3,8 @@
 
 mod version_3;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::header::{CONTENT_TYPE, HeaderName};
 use http::{HeaderMap, Method, StatusCode, Uri};
@@ -81,13 +82,13 @@ impl<'a> Question<'a> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn tell(
         &self,
         question: Question<'_>,
         headers: &HeaderMap,
         arrival: Arrival,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         if !matches!(question, Question::Health(_)) && !self.inner.metrics.are_public {
             self.check_bearer(headers, arrival).await?;
         }
@@ -100,7 +101,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(answer)
     }
 
-    async fn health(&self, health: Health) -> Answer<M, R> {
+    async fn health(&self, health: Health) -> Answer {
         let told = (self.inner.health)(health).await;
         let mut answer = answer::empty(match (told.is_good, health) {
             (true, _) => StatusCode::OK,

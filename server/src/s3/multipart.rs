@@ -1,6 +1,7 @@
 //! Multipart uploads: begin, parts, complete, abort.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::header::HeaderName;
@@ -26,12 +27,12 @@ const PARTS_MAX: u32 = 10_000;
 /// Enough for that many parts with SHA-512 checksums, sizes and dates.
 const COMPLETION_BYTES_MAX: usize = 4 << 20;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn create_upload(
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let headers = &request.headers;
         let sum = checksum::of_upload(headers)?;
         let new = NewUpload {
@@ -64,8 +65,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let number = part_number(request.parameter("partNumber").unwrap_or_default())?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
         let upload = self.store().upload(bucket, key, id).await?;
@@ -93,8 +94,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let condition = attributes::write_condition(&request.headers)?;
         let claims =
             Claims { original_ms: self.original_ms(request)?, ..claims(&request.headers)? };
@@ -122,7 +123,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let (bucket, key) = (request.bucket(), request.key());
         self.store().abort_upload(bucket, key, upload_id(request)).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))

@@ -1,6 +1,7 @@
 //! Operations that write one object, or delete it.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::StatusCode;
@@ -23,14 +24,14 @@ use crate::object::{Checksum, Condition, Deleted, Deletion, Error, PIECE_BYTES, 
 /// Longest object or part of one PUT, in bytes.
 const PUT_BYTES_MAX: u64 = 5 << 30;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn put_object<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let expected = Expected::new(authorized, &request.headers, Checksums::BODY)?;
         let is_open = expected.is_open();
         let put = Put {
@@ -98,7 +99,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         if is_forced(&request.headers)? {
             let is_of_one =
                 ["if-match", "x-amz-if-match-last-modified-time", "x-amz-if-match-size"];
@@ -158,7 +159,7 @@ pub(super) fn check_size(size: u64) -> Result<(), Failure> {
 }
 
 /// The answer to a PUT of an object or part.
-pub(super) fn written_answer<M: Mailbox, R: Runtime>(written: &Written) -> Answer<M, R> {
+pub(super) fn written_answer(written: &Written) -> Answer {
     let mut answer = answer::empty(StatusCode::OK);
     answer::set(&mut answer, ETAG, &format!("\"{}\"", written.etag));
     set_checksums(&mut answer, &written.checksums, written.etag.parts);
@@ -166,21 +167,14 @@ pub(super) fn written_answer<M: Mailbox, R: Runtime>(written: &Written) -> Answe
     answer
 }
 
-pub(super) fn set_checksums<M: Mailbox, R: Runtime>(
-    answer: &mut Answer<M, R>,
-    checksums: &[Checksum],
-    parts: u32,
-) {
+pub(super) fn set_checksums(answer: &mut Answer, checksums: &[Checksum], parts: u32) {
     for one in checksums {
         let name = HeaderName::from_static(checksum::header_name(one.algorithm));
         answer::set(answer, name, &checksum::text(one, parts));
     }
 }
 
-pub(super) fn set_checksum_type<M: Mailbox, R: Runtime>(
-    answer: &mut Answer<M, R>,
-    checksums: &[Checksum],
-) {
+pub(super) fn set_checksum_type(answer: &mut Answer, checksums: &[Checksum]) {
     if let Some(first) = checksums.first() {
         let name = HeaderName::from_static("x-amz-checksum-type");
         answer::set(answer, name, checksum::type_name(first.composite));

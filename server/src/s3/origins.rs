@@ -2,7 +2,8 @@
 //! otherwise the server's allowed origins. No response depends on cookies, so an allowed origin
 //! gains no access beyond its signature.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
@@ -89,9 +90,9 @@ impl Page {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Handles a CORS preflight request, which is unsigned.
-    pub(super) async fn preflight(&self, page: Option<&Page>) -> Result<Answer<M, R>, Failure> {
+    pub(super) async fn preflight(&self, page: Option<&Page>) -> Result<Answer, Failure> {
         let page = page.ok_or_else(|| {
             let text = "Insufficient information. Origin request header needed.";
             Failure::new(Code::BadRequest, text)
@@ -125,7 +126,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     /// Lets a page read the answer, where the rules of the bucket or the server let it.
-    pub(super) async fn open_to_page(&self, answer: &mut Answer<M, R>, page: &Page) {
+    pub(super) async fn open_to_page(&self, answer: &mut Answer, page: &Page) {
         let Some(wish) = page.wish() else { return };
         match self.rules(page).await {
             Ok(Some(rules)) => {
@@ -158,7 +159,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 }
 
 /// Lets a page read the answer, with all of its headers.
-fn open_with_all_headers<M: Mailbox, R: Runtime>(answer: &mut Answer<M, R>, page: &Page) {
+fn open_with_all_headers(answer: &mut Answer, page: &Page) {
     if page.is_preflight && answer.status() == StatusCode::OK {
         answer::set(
             answer,

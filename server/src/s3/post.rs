@@ -1,7 +1,8 @@
 //! Handles POST uploads from HTML forms. The signed POST policy authorizes the upload, and the form
 //! fields act as the headers of a PUT.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -41,15 +42,15 @@ const SIGNATURE_FIELDS: [&str; 5] = [
     "x-amz-signature",
 ];
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn post_object<B: Body<Data = Bytes> + Unpin>(
         &self,
         target: Target,
         headers: &HeaderMap,
         (id, arrival): (u64, Arrival),
         body: &mut Incoming<'_, B>,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let flight = body.flight;
         let (Some(bucket), None) = (&target.bucket, &target.key) else {
             let text = "A POST upload must be sent to a bucket.";
@@ -226,13 +227,7 @@ fn tags_of(form: &Form) -> Result<Tags, Failure> {
 }
 
 /// The answer that the form asks for.
-fn posted<M: Mailbox, R: Runtime>(
-    form: &Form,
-    bucket: &str,
-    key: &str,
-    location: String,
-    written: &Written,
-) -> Answer<M, R> {
+fn posted(form: &Form, bucket: &str, key: &str, location: String, written: &Written) -> Answer {
     let encoded = |text: &str| {
         let mut encoded = Vec::new();
         encode_into(text.as_bytes(), false, &mut encoded);

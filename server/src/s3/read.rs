@@ -2,7 +2,8 @@
 
 mod veeam;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::header::{
@@ -69,14 +70,14 @@ impl Sent {
     }
 }
 
-type Found<M, R> = (ObjectInfo, Vec<ObjectPart>, Result<Sent, Failure>, Option<ObjectBody<M, R>>);
+type Found = (ObjectInfo, Vec<ObjectPart>, Result<Sent, Failure>, Option<ObjectBody>);
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn get_object(
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let asked = Asked::of(request)?;
         let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
         let mut exchanges = 0;
@@ -134,7 +135,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 
     /// The object that a GET asks for, with its parts where one of them is asked for, and what is sent of it, or
     /// why nothing is.
-    async fn find(&self, request: &Request, asked: &Asked<'_>) -> Result<Found<M, R>, Failure> {
+    async fn find(&self, request: &Request, asked: &Asked<'_>) -> Result<Found, Failure> {
         let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
         let store = self.store_to_read(&request.headers)?.for_client(request.is_anonymous);
         let mut sent = None;
@@ -161,7 +162,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let asked = Asked::of(request)?;
         let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
         self.receive_question(request).await?;
@@ -190,7 +191,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
         let wanted = Wanted::of(request);
         if wanted.is_err() {
@@ -354,12 +355,12 @@ impl<'a> Asked<'a> {
     }
 
     /// Status and headers of the answer; Content-Length is that of the bytes to send.
-    fn head_of_answer<M: Mailbox, R: Runtime>(
+    fn head_of_answer(
         &self,
         info: &ObjectInfo,
         parts: &[ObjectPart],
         sent: Sent,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let status = match sent {
             Sent::Whole => StatusCode::OK,
             Sent::Part(_) => StatusCode::PARTIAL_CONTENT,
@@ -419,9 +420,9 @@ impl<'a> Asked<'a> {
     }
 
     /// Those of what is sent, where it is the whole or a part: of a range nothing is kept.
-    fn set_checksums<M: Mailbox, R: Runtime>(
+    fn set_checksums(
         &self,
-        answer: &mut Answer<M, R>,
+        answer: &mut Answer,
         info: &ObjectInfo,
         parts: &[ObjectPart],
         sent: Sent,
@@ -441,10 +442,7 @@ impl<'a> Asked<'a> {
         }
     }
 
-    fn override_headers<M: Mailbox, R: Runtime>(
-        &self,
-        answer: &mut Answer<M, R>,
-    ) -> Result<(), Failure> {
+    fn override_headers(&self, answer: &mut Answer) -> Result<(), Failure> {
         for (parameter, name) in OVERRIDES {
             let Some(value) = self.request.target.query.filled(parameter) else { continue };
             let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| {
@@ -457,7 +455,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-fn set_validators<M: Mailbox, R: Runtime>(answer: &mut Answer<M, R>, info: &ObjectInfo) {
+fn set_validators(answer: &mut Answer, info: &ObjectInfo) {
     answer::set(answer, ETAG, &format!("\"{}\"", info.etag));
     answer::set(answer, LAST_MODIFIED, &date::http(info.modified_ms));
     set_version(answer, info.version);

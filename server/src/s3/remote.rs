@@ -9,7 +9,8 @@ use std::fmt;
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
@@ -149,12 +150,12 @@ impl fmt::Display for Trouble {
     }
 }
 
-pub(super) struct Remote<'a, M: Mailbox, R: Runtime> {
-    pub(super) server: &'a Server<M, R>,
+pub(super) struct Remote<'a> {
+    pub(super) server: &'a Server,
     pub(super) target: &'a RemoteTarget,
 }
 
-impl<M: Mailbox, R: Runtime> Remote<'_, M, R> {
+impl Remote<'_> {
     /// Bucket and key, as `x-amz-copy-source` has them.
     pub(super) fn path(&self, key: &[u8]) -> String {
         format!("/{}/{}", self.target.bucket, encoded_key(key))

@@ -11,7 +11,8 @@ mod targets;
 #[cfg(test)]
 mod tests;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::StatusCode;
 
@@ -24,8 +25,8 @@ use crate::object::{Error, Versioning};
 pub use figures::Replicated;
 pub(super) use targets::refuse_own_source;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
-    pub(super) async fn get_replication(&self, request: &Request) -> Result<Answer<M, R>, Failure> {
+impl Server {
+    pub(super) async fn get_replication(&self, request: &Request) -> Result<Answer, Failure> {
         let bucket = self.store().bucket(request.bucket()).await?;
         let rules = self.store().replication(&bucket).await?;
         let rules = rules.ok_or_else(|| Failure::of(Code::ReplicationConfigurationNotFound))?;
@@ -41,7 +42,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         text: &[u8],
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let bucket = self.store().bucket(request.bucket()).await?;
         self.refuse_rules_at_site().await?;
         let mut rules = document::parse(text)?;
@@ -63,10 +64,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     /// Deletes the replication rules and their targets.
-    pub(super) async fn delete_replication(
-        &self,
-        request: &Request,
-    ) -> Result<Answer<M, R>, Failure> {
+    pub(super) async fn delete_replication(&self, request: &Request) -> Result<Answer, Failure> {
         let bucket = self.store().bucket(request.bucket()).await?;
         if bucket.replication.is_none() {
             return Ok(answer::empty(StatusCode::NO_CONTENT));

@@ -6,7 +6,8 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::rc::Rc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -38,13 +39,13 @@ const HEADERS_BYTES_MAX: usize = 8 << 10;
 /// Enough for a presigned listing with a session token, whose prefix and marker are longest keys, percent-encoded.
 const URI_BYTES_MAX: usize = 16 << 10;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn respond<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: http::Request<B>,
         peer: IpAddr,
-        watch: &Rc<Watch<R>>,
-    ) -> Answer<M, R> {
+        watch: &Rc<Watch>,
+    ) -> Answer {
         let (mut parts, body) = request.into_parts();
         // Audits, the region and origins go by what is stored.
         if self.inner.settings.are_unread() && Question::of(&parts.method, &parts.uri).is_none() {
@@ -145,7 +146,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     /// The response for a client that exceeds the connection limit.
-    pub(super) fn turned_away(&self, head: &Parts, peer: IpAddr) -> Answer<M, R> {
+    pub(super) fn turned_away(&self, head: &Parts, peer: IpAddr) -> Answer {
         let request_id = format!("{:016X}", self.inner.runtime.random_u64());
         let text = "Too many connections are open; use fewer, or try again later.";
         let failure = Failure::new(Code::SlowDown, text);
@@ -160,14 +161,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         answer
     }
 
-    fn complete_headers(&self, answer: &mut Answer<M, R>, request_id: &str) {
+    fn complete_headers(&self, answer: &mut Answer, request_id: &str) {
         answer::set(answer, HeaderName::from_static("x-amz-request-id"), request_id);
         answer::set(answer, HeaderName::from_static("x-amz-id-2"), &self.inner.host_id);
         answer.headers_mut().insert(SERVER, HeaderValue::from_static("Basalt"));
         answer::set(answer, DATE, &date::http(self.inner.runtime.wall().0));
     }
 
-    fn refusal(&self, failure: &Failure, path: &str, request_id: &str) -> Answer<M, R> {
+    fn refusal(&self, failure: &Failure, path: &str, request_id: &str) -> Answer {
         tracing::debug!(path, request_id, code = failure.code.name(), message = %failure.message);
         let document = failure.document(path, request_id, &self.inner.host_id);
         let mut answer = answer::xml(document);
@@ -185,8 +186,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         hosted: Option<String>,
         (id, arrival): (u64, Arrival),
         body: &mut Incoming<'_, B>,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         check_limits(uri, &headers)?;
         if hosted.is_none()
             && let Some(question) = Question::of(method, uri)
@@ -301,7 +302,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         (method, uri, headers): (&Method, &Uri, &HeaderMap),
         arrival: Arrival,
         body: &mut Incoming<'_, B>,
-        watch: &Watch<R>,
+        watch: &Watch,
     ) -> Result<Option<String>, Failure> {
         let held = body.hold(watch).await?;
         let hosted = self.inner.domains.bucket(headers);
@@ -329,8 +330,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         admitted: Admitted,
         body: &mut Incoming<'_, B>,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         match request.operation {
             Operation::ListBuckets => self.list_buckets(request, admitted).await,
             Operation::CreateBucket => self.create_bucket(request, admitted, body, watch).await,
@@ -351,8 +352,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let is_received = receiving::is_replication(&request.headers);
         if is_received && authorized.asker().is_site() {
             Box::pin(self.require_rules_for_sites(request.bucket())).await?;
@@ -463,11 +464,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 
 /// Replaces what a request has reserved by the size of its response. Only a read is refused for lack of memory here: any
 /// other request has had its effect.
-fn hold_response<M: Mailbox, R: Runtime>(
-    outcome: Result<Answer<M, R>, Failure>,
-    watch: &Watch<R>,
+fn hold_response(
+    outcome: Result<Answer, Failure>,
+    watch: &Watch,
     method: &Method,
-) -> Result<Answer<M, R>, Failure> {
+) -> Result<Answer, Failure> {
     if let Some(memory) = watch.memory() {
         let bytes = outcome.as_ref().map_or(0, |answer| answer.body().document_bytes());
         memory.hold_response(bytes, method == Method::GET)?;

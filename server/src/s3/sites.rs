@@ -17,7 +17,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::Server;
@@ -29,19 +30,19 @@ use crate::admin::sites::{self, Call};
 use crate::identity::{Kept, Membership, Site, Unchanged};
 
 /// A snapshot of this site's membership and its peer sites.
-struct League<'a, M: Mailbox, R: Runtime> {
-    server: &'a Server<M, R>,
+struct League<'a> {
+    server: &'a Server,
     own: Membership,
     /// By ticket.
     others: BTreeMap<String, Site>,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn manage_sites(
         &self,
         (call, query, body): (Call, &Query, &[u8]),
         asking: &Asking<'_>,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let told = match call {
             Call::Add => self.add_sites(query, body).await?.to_string(),
             Call::Info => status::info(self.league().await?.as_ref()).to_string(),
@@ -63,14 +64,14 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         Ok(self.membership().await?.is_some_and(|own| !own.has_left))
     }
 
-    async fn league(&self) -> Result<Option<League<'_, M, R>>, Failure> {
+    async fn league(&self) -> Result<Option<League<'_>>, Failure> {
         match self.membership().await?.filter(|own| !own.has_left) {
             Some(own) => self.league_of(own).await.map(Some),
             None => Ok(None),
         }
     }
 
-    async fn league_of(&self, own: Membership) -> Result<League<'_, M, R>, Failure> {
+    async fn league_of(&self, own: Membership) -> Result<League<'_>, Failure> {
         let kept = self.identities().list_opened::<Site>().await?.into_iter();
         let others = kept.filter(|(ticket, _)| !own.has_left && !own.removed.contains(ticket));
         Ok(League { server: self, others: others.collect(), own })

@@ -15,7 +15,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt};
 
@@ -67,11 +68,11 @@ impl Spool {
         }))
     }
 
-    pub(super) async fn begin<R: Runtime>(
+    pub(super) async fn begin(
         &self,
         client: ClientAddress,
-        runtime: &R,
-    ) -> Result<Spooled<R>, Failure> {
+        runtime: &RuntimeHandle,
+    ) -> Result<Spooled, Failure> {
         let room = self.room_for(client).map_err(|error| self.refusal(&error))?;
         let made = runtime.aside(move || {
             Ok(Kept { file: tempfile::tempfile_in(&room.spool.0.directory)?, room })
@@ -173,14 +174,14 @@ impl Kept {
 }
 
 /// One spooled body.
-pub(super) struct Spooled<R: Runtime> {
-    runtime: R,
+pub(super) struct Spooled {
+    runtime: RuntimeHandle,
     spool: Spool,
     /// `None` while another thread has it, and after a failure.
     kept: Option<Kept>,
 }
 
-impl<R: Runtime> Spooled<R> {
+impl Spooled {
     pub(super) async fn append(&mut self, piece: Bytes) -> Result<(), Failure> {
         let appended = self.aside(move |kept| kept.append(&piece)).await;
         appended.map_err(|error| self.spool.refusal(&error))
@@ -209,7 +210,7 @@ impl<R: Runtime> Spooled<R> {
     }
 }
 
-impl<R: Runtime> Drop for Spooled<R> {
+impl Drop for Spooled {
     fn drop(&mut self) {
         let Some(kept) = self.kept.take() else { return };
         let runtime = self.runtime.clone();

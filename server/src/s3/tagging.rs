@@ -1,7 +1,8 @@
 //! Tags of objects and buckets: how they are written in headers and documents, and their limits.
 //! Tags are kept and shown in the order of their keys.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
@@ -28,12 +29,12 @@ const VALUE_CHARACTERS_MAX: usize = 256;
 /// The setting of a bucket that holds the document of its tags.
 pub(super) const BUCKET_TAGS: &str = "tagging";
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn get_object_tags(
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let version = version_asked(request)?;
         let info = self.store().head(request.bucket(), request.key(), version).await?;
         let asked = request.parameter("versionId");
@@ -48,8 +49,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         admitted: Admitted,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let Admitted { mut asker, payload } = admitted;
         asker.check_hope()?;
         let tags = parse(&body::document(request, payload, body, watch).await?)?;
@@ -65,7 +66,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.set_tags(request, &Tags::new(), Kind::DeleteTags, StatusCode::NO_CONTENT).await
     }
 
@@ -75,7 +76,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         tags: &Tags,
         kind: Kind,
         status: StatusCode,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let asked = version_asked(request)?;
         let version = self.store().set_tags(request.bucket(), request.key(), asked, tags).await?;
         self.announce_unread(request, kind, version).await;
@@ -88,7 +89,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         match self.store().bucket_setting(request.bucket(), BUCKET_TAGS).await? {
             Some(kept) => Ok(answer::xml(document(&parse(&kept)?))),
             None => Err(Failure::of(Code::NoSuchTagSet)),
@@ -100,8 +101,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let document = body::document(request, authorized, body, watch).await?;
         self.tag_bucket(request.bucket(), &document).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
@@ -118,7 +119,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.store().set_bucket_setting(request.bucket(), BUCKET_TAGS, None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }

@@ -13,8 +13,9 @@ mod s2;
 mod unpacked;
 mod writers;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Annex;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::header::ETAG;
@@ -71,14 +72,14 @@ fn is_true(headers: &HeaderMap, name: &str) -> bool {
     headers.get(name).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn put_tarball<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         admitted: Admitted,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let Admitted { asker, payload } = admitted;
         asker.check_hope()?;
         self.store_to_write(&request.headers)?;
@@ -112,7 +113,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         asker: &Asker,
         plan: &Plan<'_>,
-        entries: &mut Entries<S, R>,
+        entries: &mut Entries<S>,
     ) -> Result<(), Failure> {
         let mut writers = Writers::new(plan.goes_on);
         let (mut is_any_allowed, mut denial) = (false, None);

@@ -4,6 +4,8 @@ pub(super) mod administrator;
 pub(super) mod provider;
 pub(super) mod world;
 
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::sim::Simulation;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -54,57 +56,22 @@ pub(super) const NOW_MS: u64 = 1_369_353_600_000;
 pub(super) const TIMESTAMP: &str = "20130524T000000Z";
 
 /// A core in a test: time stands still until [`TestRuntime::pass`].
-#[derive(Clone, Default)]
-pub(super) struct TestRuntime {
-    now: Rc<Cell<u64>>,
-    sleepers: Rc<RefCell<Vec<Waker>>>,
+#[derive(Clone)]
+pub(super) struct TestRuntime(Rc<Simulation>);
+
+impl Default for TestRuntime {
+    fn default() -> Self {
+        Self(Rc::new(Simulation::new(1)))
+    }
 }
 
 impl TestRuntime {
+    pub(super) fn handle(&self) -> RuntimeHandle {
+        self.0.group().into()
+    }
+
     pub(super) fn pass(&self, duration: Duration) {
-        self.now.set(Moment(self.now.get()).plus(duration).0);
-        self.sleepers.take().into_iter().for_each(Waker::wake);
-    }
-}
-
-impl Clock for TestRuntime {
-    fn now(&self) -> Moment {
-        Moment(self.now.get())
-    }
-    fn wall(&self) -> WallMs {
-        WallMs(NOW_MS + self.now.get() / 1_000_000)
-    }
-    async fn sleep(&self, duration: Duration) {
-        let until = self.now().plus(duration);
-        poll_fn(|task| {
-            self.sleepers.borrow_mut().push(task.waker().clone());
-            if self.now() >= until { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
-    }
-}
-
-impl Random for TestRuntime {
-    fn random_u64(&self) -> u64 {
-        7
-    }
-    fn random_secret(&self) -> [u8; 32] {
-        [7; 32]
-    }
-}
-
-impl Spawn for TestRuntime {
-    fn spawn(&self, _task: impl Future<Output = ()> + 'static) {
-        panic!("nothing here spawns");
-    }
-}
-
-impl Aside for TestRuntime {
-    async fn aside<T: Send + 'static>(
-        &self,
-        _work: impl FnOnce() -> T + Send + 'static,
-    ) -> io::Result<T> {
-        panic!("nothing here computes for long");
+        self.0.run_for(duration);
     }
 }
 

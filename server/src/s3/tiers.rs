@@ -6,7 +6,8 @@
 
 use std::rc::Rc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -30,13 +31,13 @@ use crate::object::{Carrier, Span, Trip};
 
 const PROBE: &[u8] = b"This is written to check a tier, and can be removed.";
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn manage_tiers(
         &self,
         call: tiers::Call<'_>,
         query: &Query,
         body: &[u8],
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         match call {
             tiers::Call::List => {
                 let all = self.identities().list::<Tier>().await?;

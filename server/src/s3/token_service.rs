@@ -8,7 +8,8 @@ pub(super) mod pages;
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -50,15 +51,15 @@ fn names_action(uri: &Uri) -> bool {
     uri.query().unwrap_or_default().split('&').any(|pair| pair.starts_with("Action="))
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn make_token<B: Body<Data = Bytes> + Unpin>(
         &self,
         uri: &Uri,
         (headers, body_sha256): (&HeaderMap, Option<&str>),
         arrival: Arrival,
         body: &mut Incoming<'_, B>,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let target = Target::parse(uri.path(), uri.query())?;
         let head = Head { method: "POST", target: &target, headers, body_sha256, claimant: None };
         if auth::is_unsigned(&head) {
@@ -106,11 +107,11 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-async fn read<B: Body<Data = Bytes> + Unpin, R: Runtime>(
+async fn read<B: Body<Data = Bytes> + Unpin>(
     payload: Payload,
     headers: &HeaderMap,
     body: &mut B,
-    watch: &Watch<R>,
+    watch: &Watch,
 ) -> Result<Query, Failure> {
     let expected = Expected::new(payload, headers, Checksums::BODY)?;
     let form = RequestBody::new(body, watch, expected).document().await?;
@@ -198,7 +199,7 @@ fn assumed_user(xml: &mut Writer) {
 }
 
 /// Builds an error response in the STS format, which differs from S3's.
-pub(super) fn refusal<M: Mailbox, R: Runtime>(failure: &Failure, request_id: &str) -> Answer<M, R> {
+pub(super) fn refusal(failure: &Failure, request_id: &str) -> Answer {
     let mut xml = Writer::document("ErrorResponse", Some(NAMESPACE));
     xml.element("Error", |xml| {
         xml.text(

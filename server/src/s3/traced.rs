@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -28,7 +29,7 @@ pub(super) struct Traced {
     onlookers: Rc<Onlookers>,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Starts a trace, given the size of the request head, if there are subscribers.
     pub(super) fn trace(
         &self,

@@ -1,7 +1,8 @@
 //! Handles configuration that clients routinely query but that is never set here. It returns S3's
 //! "no such" codes or empty documents, and the fixed private ACL.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::StatusCode;
@@ -19,13 +20,13 @@ use super::versioning::version_asked;
 use super::watch::Watch;
 use super::xml::{self, Writer};
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn unset(
         &self,
         request: &Request,
         _authorized: Authorized,
         unset: Unset,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.check_exists(request).await?;
         nothing_set(unset, request.parameter("id")).map(answer::xml)
     }
@@ -35,7 +36,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         self.check_exists(request).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
@@ -46,8 +47,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let canned = request.header("x-amz-acl").map(str::to_owned);
         let document = document(request, authorized, body, watch).await?;
         self.check_exists(request).await?;

@@ -1,6 +1,7 @@
 //! Handles ListMultipartUploads and ListParts.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
@@ -21,12 +22,12 @@ use crate::object::{
 /// A page has at most so many uploads and common prefixes, or parts.
 const ENTRIES_MAX: u32 = 1000;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn list_uploads(
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let page = UploadsPage::of(request)?;
         let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
         let listing = if page.limit == 0 {
@@ -49,7 +50,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let limit = limit(request, "max-parts", ENTRIES_MAX)?;
         let after = part_marker(request.parameter("part-number-marker"))?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));

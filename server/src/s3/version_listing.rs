@@ -1,6 +1,7 @@
 //! ListObjectVersions: every version and delete marker, in order of keys, the newest of a key first.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
@@ -27,12 +28,12 @@ struct Page<'a> {
     shown: Shown,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn list_object_versions(
         &self,
         request: &Request,
         authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let page = Page::of(request)?;
         let after = page.after()?;
         check_key(page.prefix.as_bytes())?;

@@ -1,6 +1,7 @@
 //! The versioning of a bucket, and how versions are named in requests and answers.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::header::HeaderName;
@@ -23,12 +24,12 @@ pub(super) const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-dele
 
 const EXCLUDED_PREFIXES_MAX: usize = 10;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn get_bucket_versioning(
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let bucket = self.store().bucket(request.bucket()).await?;
         refuse_own_source(&request.headers, &bucket)?;
         Ok(answer::xml(configuration(&bucket)))
@@ -39,8 +40,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let names_device = request.headers.contains_key("x-amz-mfa");
         let (versioning, exempt) = parse(&document(request, authorized, body, watch).await?)?;
         if names_device {

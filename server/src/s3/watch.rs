@@ -12,7 +12,8 @@ use std::net::IpAddr;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 
 use super::error::Failure;
 use super::request_memory::Account;
@@ -75,8 +76,8 @@ pub(super) enum Verdict {
     Close,
 }
 
-pub(super) struct Watch<R> {
-    runtime: R,
+pub(super) struct Watch {
+    runtime: RuntimeHandle,
     patience: Patience,
     /// `None` on a connection whose requests are not served.
     memory: Option<Account>,
@@ -100,8 +101,8 @@ pub(super) struct Watch<R> {
     body_timed_out: Cell<bool>,
 }
 
-impl<R: Runtime> Watch<R> {
-    pub(super) fn new(runtime: R, patience: Patience) -> Self {
+impl Watch {
+    pub(super) fn new(runtime: RuntimeHandle, patience: Patience) -> Self {
         let idle_since = Cell::new(Some(runtime.now()));
         Self {
             patience,
@@ -164,11 +165,6 @@ impl<R: Runtime> Watch<R> {
         if let (Some(memory), Some(_)) = (&self.memory, self.idle_since.get()) {
             memory.release();
         }
-    }
-
-    #[cfg(test)]
-    pub(super) fn runtime(&self) -> &R {
-        &self.runtime
     }
 
     /// Bytes arrived. Between two requests they begin a head.

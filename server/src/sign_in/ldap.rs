@@ -17,7 +17,8 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use futures_util::future::{Either, select};
@@ -162,16 +163,16 @@ fn host_and_port(address: &str) -> Option<(String, u16)> {
 type Turns = BTreeMap<(IpAddr, String), Rc<Mutex<()>>>;
 
 /// Asks directories on one core.
-pub struct Client<R> {
-    runtime: R,
+pub struct Client {
+    runtime: RuntimeHandle,
     dialer: Dialer,
     /// By where somebody is, and the name that it signs in by: one at a time, so that nobody guesses fast, and nobody
     /// keeps the owner of a name from signing in elsewhere.
     trying: RefCell<Turns>,
 }
 
-impl<R: Runtime> Client<R> {
-    pub fn new(runtime: R, dialer: Dialer) -> Self {
+impl Client {
+    pub fn new(runtime: RuntimeHandle, dialer: Dialer) -> Self {
         Self { runtime, dialer, trying: RefCell::default() }
     }
 

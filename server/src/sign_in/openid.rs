@@ -8,7 +8,8 @@ mod token;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use http::Uri;
@@ -179,12 +180,12 @@ fn listed(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Lets people in on one core.
-pub struct Verifier<R> {
-    issuers: Issuers<R>,
+pub struct Verifier {
+    issuers: Issuers,
 }
 
-impl<R: Runtime> Verifier<R> {
-    pub fn new(runtime: R, runner: Runner) -> Self {
+impl Verifier {
+    pub fn new(runtime: RuntimeHandle, runner: Runner) -> Self {
         Self { issuers: Issuers::new(runtime, runner) }
     }
 

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use bytes::Bytes;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::{StreamExt, stream};
@@ -30,13 +31,13 @@ const READS_MAX: u32 = 6;
 /// The rest of a longer response is not read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-pub(super) struct Courier<R: Runtime> {
-    way: Rc<Way<R>>,
+pub(super) struct Courier {
+    way: Rc<Way>,
     documents: UnboundedSender<Bytes>,
 }
 
-struct Way<R> {
-    runtime: R,
+struct Way {
+    runtime: RuntimeHandle,
     errands: Runner,
     part: Part,
     target: RefCell<Target>,
@@ -68,14 +69,19 @@ impl Pack {
     }
 }
 
-impl<R: Runtime> Drop for Courier<R> {
+impl Drop for Courier {
     fn drop(&mut self) {
         self.way.is_dismissed.set(true);
     }
 }
 
-impl<R: Runtime> Courier<R> {
-    pub(super) fn new(runtime: &R, errands: &Runner, part: &Part, target: &Target) -> Self {
+impl Courier {
+    pub(super) fn new(
+        runtime: &RuntimeHandle,
+        errands: &Runner,
+        part: &Part,
+        target: &Target,
+    ) -> Self {
         let folder = |directory: &PathBuf| shelf::folder(directory, part, &target.name);
         let way = Rc::new(Way {
             runtime: runtime.clone(),
@@ -128,7 +134,7 @@ impl<R: Runtime> Courier<R> {
     }
 }
 
-impl<R: Runtime> Way<R> {
+impl Way {
     /// In this core's share of the queue, for one more document however long.
     fn has_room(&self) -> bool {
         let (target, cores) = (self.target.borrow(), usize::from(self.part.cores));

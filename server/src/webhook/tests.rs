@@ -50,17 +50,12 @@ fn target(more: &[(&str, &str)]) -> Target {
     target.expect("it is on")
 }
 
-fn core(
-    runtime: &SimRuntime,
-    endpoint: &Rc<Endpoint>,
-    core: u16,
-    cores: u16,
-) -> Webhooks<SimRuntime> {
+fn core(runtime: &SimRuntime, endpoint: &Rc<Endpoint>, core: u16, cores: u16) -> Webhooks {
     let part = Part { node: "node:9000".to_owned(), core, cores };
-    Webhooks::new(runtime.clone(), endpoint.transport(), part)
+    Webhooks::new(runtime.clone().into(), endpoint.transport(), part)
 }
 
-fn send(webhooks: &Webhooks<SimRuntime>, documents: impl IntoIterator<Item = u32>) {
+fn send(webhooks: &Webhooks, documents: impl IntoIterator<Item = u32>) {
     documents.into_iter().for_each(|one| webhooks.send(&Bytes::from(one.to_string())));
 }
 

@@ -3,7 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use futures_util::future::{Either, select};
 use http::Uri;
 
@@ -24,7 +25,7 @@ pub async fn reach(
     }
 }
 
-impl<R: Runtime> Webhooks<R> {
+impl Webhooks {
     /// Fails with cause and remedy where this node cannot reach the endpoint, or write into the directory.
     pub async fn try_out(&self, target: &Target) -> Result<(), String> {
         let Target { name, endpoint, patience, .. } = target;

@@ -10,7 +10,8 @@ pub(super) mod of_providers;
 pub(super) mod temporary;
 pub(super) mod told;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde::Deserialize;
 use serde_json::json;
@@ -164,10 +165,7 @@ pub(super) fn check_reach(asking: &Asking<'_>, parent: &str, is_root: bool) -> R
     Ok(())
 }
 
-pub(super) async fn add<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    body: &[u8],
-) -> Result<String> {
+pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
     let wanted: Wanted = parse(body)?;
     let parent = wanted.user(context.asking);
     // A guest has keys of its own too. Of others nothing is known here.
@@ -176,8 +174,8 @@ pub(super) async fn add<M: Mailbox, R: Runtime>(
 }
 
 /// Makes a key of a user's, or of a guest's.
-async fn make<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+async fn make(
+    context: &Context<'_>,
     wanted: &Wanted,
     parent: &str,
     guest: Option<&Guest>,
@@ -252,10 +250,7 @@ pub(super) fn no_such_parent(name: &str) -> Refusal {
     }
 }
 
-pub(super) async fn update<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    body: &[u8],
-) -> Result<()> {
+pub(super) async fn update(context: &Context<'_>, body: &[u8]) -> Result<()> {
     let changes: Changes = parse(body)?;
     check_texts(&changes.new_name, &changes.new_description)?;
     let expires_ms = match &changes.new_expiration {
@@ -315,7 +310,7 @@ pub(super) async fn update<M: Mailbox, R: Runtime>(
 }
 
 /// Somebody else's keys are not there for who may not remove them.
-pub(super) async fn remove<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<()> {
+pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
     let missing = || Refusal::from(Reason::NoSuchServiceAccount);
     let remove = |before: Option<AccessKey>| {
         let key = before.ok_or_else(missing)?;

@@ -1,7 +1,8 @@
 //! Policies of people and groups whom a directory knows: `mc idp ldap policy`. They are kept by distinguished names, as
 //! the directory itself writes these.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::groups::no_such_group;
@@ -16,10 +17,7 @@ use crate::sign_in::ldap::{Dn, Entry};
 /// Names of records are not longer than those of objects.
 const DN_BYTES_MAX: usize = 900;
 
-pub(super) async fn attach<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    body: &[u8],
-) -> Result<String> {
+pub(super) async fn attach(context: &Context<'_>, body: &[u8]) -> Result<String> {
     let (holder, policies) = parse::<Wanted>(body)?.read()?;
     let found = find(context, &holder).await?;
     let found = found.ok_or_else(|| missing(&holder))?;
@@ -27,10 +25,7 @@ pub(super) async fn attach<M: Mailbox, R: Runtime>(
 }
 
 /// Whoever has left the directory can be named by its distinguished name still.
-pub(super) async fn detach<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    body: &[u8],
-) -> Result<String> {
+pub(super) async fn detach(context: &Context<'_>, body: &[u8]) -> Result<String> {
     let (holder, policies) = parse::<Wanted>(body)?.read()?;
     let found = match find(context, &holder).await? {
         Some(found) => found,
@@ -45,10 +40,7 @@ fn as_written(holder: &Holder) -> Option<Holder> {
 }
 
 /// The entry that is meant, as the directory knows it.
-async fn find<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    holder: &Holder,
-) -> Result<Option<Holder>> {
+async fn find(context: &Context<'_>, holder: &Holder) -> Result<Option<Holder>> {
     let providers = context.identities.providers().await?;
     let directory = providers.ldap.as_ref().ok_or(Reason::DirectoryMissing)?;
     let (name, is_group) = named(holder);
@@ -77,7 +69,7 @@ fn missing(holder: &Holder) -> Refusal {
 }
 
 /// Who has which policies. Names are taken as they are written, or as the directory would write them.
-pub(super) async fn tell<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<String> {
+pub(super) async fn tell(context: &Context<'_>) -> Result<String> {
     let (mut users, mut groups) = (Vec::new(), Vec::new());
     for (dn, entry) in context.identities.list::<DirectoryEntry>().await? {
         let DirectoryEntry { is_group, policies, updated_ms } = entry;

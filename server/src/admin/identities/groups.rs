@@ -1,6 +1,7 @@
 //! Groups: what several users have in common. Who is in one stands with the users.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde::Deserialize;
 use serde_json::json;
@@ -23,10 +24,7 @@ struct Wanted {
 }
 
 /// Adds or removes members. To remove none removes the group itself, which must be empty.
-pub(super) async fn update_members<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    body: &[u8],
-) -> Result<()> {
+pub(super) async fn update_members(context: &Context<'_>, body: &[u8]) -> Result<()> {
     let Wanted { group, members, removes } = parse(body)?;
     let members = members.unwrap_or_default();
     // MinIO has both rights in one; whoever has only that to remove does only that here.
@@ -52,11 +50,7 @@ pub(super) async fn update_members<M: Mailbox, R: Runtime>(
     context.publish().await
 }
 
-async fn add_members<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    group: &str,
-    members: &[String],
-) -> Result<()> {
+async fn add_members(context: &Context<'_>, group: &str, members: &[String]) -> Result<()> {
     check_name(group)?;
     let make = |before: Option<Group>| {
         let new = || Group { enabled: true, ..Group::default() };
@@ -81,8 +75,8 @@ async fn add_members<M: Mailbox, R: Runtime>(
     Ok(())
 }
 
-pub(super) async fn remove_members<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(super) async fn remove_members(
+    context: &Context<'_>,
     group: &str,
     members: &[String],
 ) -> Result<()> {
@@ -98,7 +92,7 @@ pub(super) async fn remove_members<M: Mailbox, R: Runtime>(
     Ok(())
 }
 
-async fn remove<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>, group: &str) -> Result<()> {
+async fn remove(context: &Context<'_>, group: &str) -> Result<()> {
     find(context, group).await?;
     if !members_of(context, group).await?.is_empty() {
         let what = "Specified group is not empty - cannot remove it";
@@ -110,7 +104,7 @@ async fn remove<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>, group: &str
     remove_members(context, group, &late).await
 }
 
-pub(super) async fn set_status<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<()> {
+pub(super) async fn set_status(context: &Context<'_>) -> Result<()> {
     let enabled = status(context.parameters.one("status"))?;
     let set = |before: Option<Group>| {
         let group = before.ok_or_else(no_such_group)?;
@@ -120,7 +114,7 @@ pub(super) async fn set_status<M: Mailbox, R: Runtime>(context: &Context<'_, M, 
     context.publish().await
 }
 
-pub(super) async fn info<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<String> {
+pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     let name = context.parameters.one("group");
     let group = find(context, name).await?;
     let told = json!({
@@ -133,15 +127,12 @@ pub(super) async fn info<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) ->
     Ok(told.to_string())
 }
 
-pub(super) async fn list<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<String> {
+pub(super) async fn list(context: &Context<'_>) -> Result<String> {
     let groups = context.identities.list::<Group>().await?;
     Ok(json!(groups.into_iter().map(|(name, _)| name).collect::<Vec<String>>()).to_string())
 }
 
-pub(super) async fn find<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    name: &str,
-) -> Result<Group> {
+pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Group> {
     let group = match check_name(name) {
         Ok(()) => context.identities.read::<Group>(name).await?,
         Err(_) => None,
@@ -149,10 +140,7 @@ pub(super) async fn find<M: Mailbox, R: Runtime>(
     group.ok_or_else(|| no_such_group().into())
 }
 
-async fn members_of<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    group: &str,
-) -> Result<Vec<String>> {
+async fn members_of(context: &Context<'_>, group: &str) -> Result<Vec<String>> {
     let users = context.identities.list_with::<User>(&[group]).await?;
     let is_in = |user: &User| user.groups.iter().any(|there| there == group);
     Ok(users.into_iter().filter(|(_, user)| is_in(user)).map(|(name, _)| name).collect())

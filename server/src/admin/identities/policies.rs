@@ -6,7 +6,8 @@ pub(super) mod mapping;
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde::Serialize;
 
@@ -33,10 +34,7 @@ pub(super) fn understood(document: Json) -> Result<Json, Refusal> {
     Ok(stored)
 }
 
-pub(super) async fn add<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    body: &[u8],
-) -> Result<()> {
+pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
     let name = context.parameters.one("name");
     if name.contains(',') {
         return Err(Reason::PolicyNameInvalid.into());
@@ -58,11 +56,7 @@ pub(super) async fn add<M: Mailbox, R: Runtime>(
 }
 
 /// Keeps a document by that name. One that says what is there from the start stands for itself.
-pub(super) async fn put<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    name: &str,
-    document: Json,
-) -> Result<()> {
+pub(super) async fn put(context: &Context<'_>, name: &str, document: Json) -> Result<()> {
     check_name(name)?;
     let document = understood(document)?.to_string();
     let parse = |text: &str| Policy::parse(text.as_bytes(), Home::User);
@@ -79,11 +73,7 @@ pub(super) async fn put<M: Mailbox, R: Runtime>(
 
 /// Keeps the place of a policy that cannot be had, unless a real one is kept by that name. Those who have it get nothing
 /// by it, and where it `may_deny` something, nothing at all.
-pub(super) async fn keep_place<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    name: &str,
-    may_deny: bool,
-) -> Result<()> {
+pub(super) async fn keep_place(context: &Context<'_>, name: &str, may_deny: bool) -> Result<()> {
     const NOTHING: &str = r#"{"Version":"2012-10-17","Statement":[]}"#;
     let document = if may_deny { DENIAL } else { NOTHING }.to_owned();
     let kept = NamedPolicy { document, created_ms: context.now_ms, updated_ms: context.now_ms };
@@ -94,7 +84,7 @@ pub(super) async fn keep_place<M: Mailbox, R: Runtime>(
 }
 
 /// One that is there from the start comes back as it was.
-pub(super) async fn remove<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<()> {
+pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
     let name = context.parameters.one("name");
     if check_name(name).is_err() {
         return Err(no_such_policy().into());
@@ -111,7 +101,7 @@ pub(super) async fn remove<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) 
 }
 
 /// With `v=2` the policy stands among its name and its dates.
-pub(super) async fn info<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<String> {
+pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct Told<'a> {
@@ -137,14 +127,12 @@ pub(super) async fn info<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) ->
     })
 }
 
-pub(super) async fn list<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<String> {
+pub(super) async fn list(context: &Context<'_>) -> Result<String> {
     Ok(serde_json::to_string(&every(context).await?).expect("names are texts"))
 }
 
 /// All documents there are, by name.
-pub(super) async fn every<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<BTreeMap<String, Json>> {
+pub(super) async fn every(context: &Context<'_>) -> Result<BTreeMap<String, Json>> {
     let builtin = BUILTIN.iter().map(|(name, document)| ((*name).to_owned(), read(document)));
     let mut all: BTreeMap<String, Json> = builtin.collect();
     for (name, kept) in context.identities.list::<NamedPolicy>().await? {
@@ -154,10 +142,7 @@ pub(super) async fn every<M: Mailbox, R: Runtime>(
 }
 
 /// The policy of that name, be it one that is there from the start.
-pub(super) async fn find<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    name: &str,
-) -> Result<Option<NamedPolicy>> {
+pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Option<NamedPolicy>> {
     if check_name(name).is_err() {
         return Ok(None);
     }

@@ -1,6 +1,7 @@
 //! Users: who has an access key of its own, a secret, policies and groups.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -63,10 +64,7 @@ pub(super) fn put(
 }
 
 /// Any user can choose the name of a further access key, so an administrator is told how to get the name back.
-pub(super) async fn check_no_access_key<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    name: &str,
-) -> Result<()> {
+pub(super) async fn check_no_access_key(context: &Context<'_>, name: &str) -> Result<()> {
     let Some(key) = context.identities.read::<AccessKey>(name).await? else { return Ok(()) };
     let message = format!(
         "The name {name} is that of an access key of {}. Remove that key (mc admin accesskey rm), or choose another name.",
@@ -75,10 +73,7 @@ pub(super) async fn check_no_access_key<M: Mailbox, R: Runtime>(
     Err(crate::admin::refusal::Refusal { reason: Reason::Reserved, message: message.into() }.into())
 }
 
-pub(super) async fn add<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    body: &[u8],
-) -> Result<()> {
+pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
     let (name, asking) = (context.parameters.one("accessKey"), context.asking);
     let wanted: Wanted = parse(body)?;
     check_access_key(name)?;
@@ -101,7 +96,7 @@ pub(super) async fn add<M: Mailbox, R: Runtime>(
 }
 
 /// Its access keys end with it, those too that are made at the same moment: see `access_keys`.
-pub(super) async fn remove<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<()> {
+pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
     let name = context.parameters.one("accessKey");
     if (context.is_reserved)(name) || name == context.asking.user {
         return Err(Reason::NotAllowed.into());
@@ -114,10 +109,7 @@ pub(super) async fn remove<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) 
     context.publish().await
 }
 
-async fn remove_keys<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    parent: &str,
-) -> Result<()> {
+async fn remove_keys(context: &Context<'_>, parent: &str) -> Result<()> {
     let keys = context.identities.list_with::<AccessKey>(&[parent]).await?;
     for (access_key, _) in keys.iter().filter(|(_, key)| key.parent == parent) {
         let is_its = |key: &AccessKey| key.parent == parent;
@@ -126,7 +118,7 @@ async fn remove_keys<M: Mailbox, R: Runtime>(
     Ok(())
 }
 
-pub(super) async fn set_status<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<()> {
+pub(super) async fn set_status(context: &Context<'_>) -> Result<()> {
     let name = context.parameters.one("accessKey");
     if name == context.asking.user {
         let what = "nobody switches itself on or off";
@@ -141,22 +133,19 @@ pub(super) async fn set_status<M: Mailbox, R: Runtime>(context: &Context<'_, M, 
     context.publish().await
 }
 
-pub(super) async fn info<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<String> {
+pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     let user = find(context, context.parameters.one("accessKey")).await?;
     Ok(told(&user).to_string())
 }
 
-pub(super) async fn list<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>) -> Result<String> {
+pub(super) async fn list(context: &Context<'_>) -> Result<String> {
     let users = context.identities.list::<User>().await?;
     let all = users.into_iter().map(|(name, user)| (name, told(&user)));
     Ok(Value::Object(all.collect::<Map<String, Value>>()).to_string())
 }
 
 /// The user of that name.
-pub(super) async fn find<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    name: &str,
-) -> Result<User> {
+pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<User> {
     match context.identities.read::<User>(name).await? {
         Some(user) => Ok(user),
         None if context.identities.read::<AccessKey>(name).await?.is_some() => {

@@ -2,7 +2,8 @@
 //! stored, so every node can report them, even after a restart. Rebalancing does not depend on
 //! them.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
 use serde::{Deserialize, Serialize};
@@ -29,10 +30,7 @@ pub(crate) struct Moved {
 }
 
 impl Moved {
-    pub(crate) async fn read<M: Mailbox, R: Runtime>(
-        store: &Store<M, R>,
-        set: SetIndex,
-    ) -> Result<Self> {
+    pub(crate) async fn read(store: &Store, set: SetIndex) -> Result<Self> {
         let (sets, began_ms) = (store.sets().count(), store.runtime().wall().0);
         let kept = decode(store.value(&name(set)).await?.as_deref());
         Ok(kept.filter(|kept| kept.sets == sets).unwrap_or(Self {
@@ -44,11 +42,7 @@ impl Moved {
 
     /// Stores the counts, unless another node has stored more progress: that node may never write
     /// again.
-    pub(super) async fn write<M: Mailbox, R: Runtime>(
-        self,
-        store: &Store<M, R>,
-        set: SetIndex,
-    ) -> Result<()> {
+    pub(super) async fn write(self, store: &Store, set: SetIndex) -> Result<()> {
         let before = store.value_to_change(&name(set)).await?;
         let stays =
             |kept: Self| kept == self || (kept.sets, kept.at_rest) > (self.sets, self.at_rest);

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use futures_channel::oneshot;
@@ -19,16 +20,16 @@ pub(super) struct Finished {
     pub result: Result<Settled>,
 }
 
-pub(super) struct Jobs<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub(super) struct Jobs {
+    store: Store,
     set: SetIndex,
     /// Each key, and whether its object is large.
     running: BTreeMap<Key, bool>,
     results: FuturesUnordered<LocalBoxFuture<'static, Finished>>,
 }
 
-impl<M: Mailbox, R: Runtime> Jobs<M, R> {
-    pub(super) fn new(store: Store<M, R>, set: SetIndex) -> Self {
+impl Jobs {
+    pub(super) fn new(store: Store, set: SetIndex) -> Self {
         Self { store, set, running: BTreeMap::new(), results: FuturesUnordered::new() }
     }
 

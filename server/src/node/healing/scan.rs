@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{PayloadForm, Record};
 use basalt_engine::request::{Reply, Request, ScanEntry};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -80,16 +81,16 @@ pub(super) struct Candidate {
     pub is_large: bool,
 }
 
-pub(super) struct Scanner<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub(super) struct Scanner {
+    store: Store,
     set: SetIndex,
     seats: Seats,
     /// The drives of other nodes that answered when they were last asked.
     remote_online: DriveSet,
 }
 
-impl<M: Mailbox, R: Runtime> Scanner<M, R> {
-    pub(super) fn new(store: Store<M, R>, set: SetIndex, seats: Seats) -> Self {
+impl Scanner {
+    pub(super) fn new(store: Store, set: SetIndex, seats: Seats) -> Self {
         Self { store, set, seats, remote_online: DriveSet::EMPTY }
     }
 

@@ -29,10 +29,10 @@ const TELL_INTERVAL: Duration = Duration::from_secs(60);
 impl<B: Bay, R: Runtime> Host<B, R> {
     /// Starts recovery of a damaged open drive, once per drive. The drive has `patience` to become
     /// readable again.
-    pub(super) fn look_after_damaged<M: Mailbox>(
+    pub(super) fn look_after_damaged(
         self: &Rc<Self>,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
         patience: Duration,
     ) {
         let same = Weak::ptr_eq(&self.read_again.borrow(), &Rc::downgrade(drive));
@@ -96,7 +96,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Whether the set has everything without this place, which is missing.
-    async fn can_be_spared<M: Mailbox>(&self, store: &Store<M, R>) -> bool {
+    async fn can_be_spared(&self, store: &Store) -> bool {
         let muster = store.muster(self.set).await;
         muster.missing == 1
             && muster.spare > 0
@@ -105,11 +105,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Salvages the drive at this location if it was closed for salvage. Returns whether it did.
-    pub(super) async fn salvage<M: Mailbox>(
-        &self,
-        found: DriveId,
-        store: &Store<M, R>,
-    ) -> Result<bool, Error> {
+    pub(super) async fn salvage(&self, found: DriveId, store: &Store) -> Result<bool, Error> {
         if self.to_salvage.take() != Some(found) || !self.can_be_spared(store).await {
             return Ok(false);
         }

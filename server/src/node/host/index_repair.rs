@@ -61,11 +61,7 @@ enum Step {
 
 impl<B: Bay, R: Runtime> Host<B, R> {
     /// Takes the next step, if one is due. The watch calls this, so that it does not open the drive during a rebuild.
-    pub(super) async fn repair_index<M: Mailbox>(
-        self: &Rc<Self>,
-        store: &Store<M, R>,
-        patience: Duration,
-    ) {
+    pub(super) async fn repair_index(self: &Rc<Self>, store: &Store, patience: Duration) {
         let repair = &self.index_repair;
         match repair.step.get() {
             Step::Idle => return self.begin_check(store, patience),
@@ -81,7 +77,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         repair.step.set(Step::Idle);
     }
 
-    fn begin_check<M: Mailbox>(self: &Rc<Self>, store: &Store<M, R>, patience: Duration) {
+    fn begin_check(self: &Rc<Self>, store: &Store, patience: Duration) {
         let repair = &self.index_repair;
         let Some(drive) = self.drive() else { return };
         let needs_verifying = repair.needs_verifying.take();
@@ -105,10 +101,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Decides on the next step, without taking the drive offline.
-    async fn check_index<M: Mailbox>(
+    async fn check_index(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
         patience: Duration,
     ) -> Step {
         let Some(error) = drive.reread_index().await else { return Step::Idle };
@@ -147,10 +143,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Fails where a rebuild is known to be in vain, or the set cannot do without the drive now.
-    async fn can_rebuild<M: Mailbox>(
+    async fn can_rebuild(
         &self,
         drive: &Drive<R, B::Storage>,
-        others: &OtherDrives<M, R>,
+        others: &OtherDrives,
         patience: Duration,
     ) -> Result<(), Error> {
         let (lost, refuse) = (drive.lost_ranges(), |reason| Err(Error::Unavailable { reason }));
@@ -197,7 +193,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
     }
 
-    async fn rebuild_index<M: Mailbox>(&self, store: &Store<M, R>, patience: Duration) {
+    async fn rebuild_index(&self, store: &Store, patience: Duration) {
         let Some(drive) = self.drive().filter(|drive| drive.unreadable_pages() > 0) else { return };
         let mut others = OtherDrives::of(store, self.set, self.position);
         others.note_closed_buckets().await;

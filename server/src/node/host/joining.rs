@@ -29,11 +29,7 @@ use crate::object::repair::membership::Muster;
 
 impl<B: Bay, R: Runtime> Host<B, R> {
     /// Reopens the drive at this location, or has it join its set.
-    pub(super) async fn take_back<M: Mailbox>(
-        &self,
-        identity: &Identity,
-        store: &Store<M, R>,
-    ) -> Result<(), String> {
+    pub(super) async fn take_back(&self, identity: &Identity, store: &Store) -> Result<(), String> {
         let here = (self.deployment, self.set, self.position);
         if (identity.deployment, identity.set, identity.position) != here {
             return Err(format!(
@@ -66,11 +62,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Has a drive that was left behind forget its keys, and join: once it does not vote, and the others can tell all.
-    async fn take_back_without_keys<M: Mailbox>(
-        &self,
-        drive: DriveId,
-        store: &Store<M, R>,
-    ) -> Result<(), String> {
+    async fn take_back_without_keys(&self, drive: DriveId, store: &Store) -> Result<(), String> {
         let text = |error: &dyn std::fmt::Display| {
             format!(
                 "it is older than the last purge of deleted keys, and cannot be healed yet: {error}. Bring \
@@ -106,11 +98,11 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Formats an empty location, if allowed, and has the new drive join the set.
-    pub(super) async fn fill_vacancy<M: Mailbox>(
+    pub(super) async fn fill_vacancy(
         &self,
         empty_for: Duration,
         patience: Duration,
-        store: &Store<M, R>,
+        store: &Store,
     ) -> Result<(), String> {
         if store.map(self.set).epoch == Epoch(0) {
             return Err("no drive of its erasure set is available to heal it from".to_owned());
@@ -149,20 +141,20 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     /// Adds the drive to the set as a learner. Formatted as a candidate, or under a map that lacks
     /// it, the drive may already help to decide the map that admits it. Otherwise a set with fewer
     /// than W remaining drives could never be healed.
-    pub(super) async fn join<M: Mailbox>(
+    pub(super) async fn join(
         &self,
         drive: DriveId,
-        store: &Store<M, R>,
+        store: &Store,
     ) -> Result<(), crate::object::Error> {
         let map = store.join(self.set, self.position, drive).await?;
         self.announce_joined(&map, store).await
     }
 
     /// Installs the map in which the drive has joined.
-    pub(super) async fn announce_joined<M: Mailbox>(
+    pub(super) async fn announce_joined(
         &self,
         map: &SetMap,
-        store: &Store<M, R>,
+        store: &Store,
     ) -> Result<(), crate::object::Error> {
         store.install(self.set, map).await?;
         tracing::info!(
@@ -191,10 +183,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
 
     /// A drive that knows an older map gets the present one; a member without a vote is compared and
     /// admitted.
-    pub(super) fn help_into_the_set<M: Mailbox>(
+    pub(super) fn help_into_the_set(
         self: &Rc<Self>,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
     ) {
         let map = store.map(self.set);
         let behind = drive.map().epoch < map.epoch;
@@ -217,10 +209,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         });
     }
 
-    async fn compare_and_admit<M: Mailbox>(
-        &self,
-        store: &Store<M, R>,
-    ) -> Result<(), crate::object::Error> {
+    async fn compare_and_admit(&self, store: &Store) -> Result<(), crate::object::Error> {
         let map = store.map(self.set);
         // What was decided before the newcomer's map was durable on W drives is what it may lack.
         store.install(self.set, &map).await?;

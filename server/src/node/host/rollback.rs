@@ -171,7 +171,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Checks each drive that is opened here, and raises its watermark, for as long as the core runs.
-    pub(super) async fn guard_against_rollback<M: Mailbox>(self: Rc<Self>, store: Store<M, R>) {
+    pub(super) async fn guard_against_rollback(self: Rc<Self>, store: Store) {
         let drives = store.mailbox().drive_count(self.set);
         let others = DriveSet::all(drives) - DriveSet::one(self.position);
         let (check, next_raise) = (&self.rollback, Cell::new(self.runtime.now()));
@@ -192,10 +192,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
     }
 
-    async fn step<M: Mailbox>(
+    async fn step(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
         others: DriveSet,
         next_raise: &Cell<Moment>,
     ) {
@@ -246,10 +246,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
     }
 
-    async fn check_at_opening<M: Mailbox>(
+    async fn check_at_opening(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
         others: DriveSet,
     ) {
         let (check, began) = (&self.rollback, self.runtime.now());
@@ -279,10 +279,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Compares the watermark with those of `others` that have not answered yet.
-    async fn compare<M: Mailbox>(
+    async fn compare(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
         others: DriveSet,
         within: Duration,
     ) {
@@ -309,10 +309,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         }
     }
 
-    async fn check_divergence<M: Mailbox>(
+    async fn check_divergence(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
         within: Duration,
     ) {
         let (check, reachable) = (&self.rollback, self.rollback.compared.get());
@@ -370,10 +370,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Has a drive that is out of date lose its vote, so that it is healed.
-    pub(super) async fn demote<M: Mailbox>(
+    pub(super) async fn demote(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
     ) -> Result<(), String> {
         let joined = match store.join(self.set, self.position, drive.id()).await {
             // Another drive has changed the map first. The watch tries again.

@@ -20,11 +20,7 @@ const MASSES: u64 = 100;
 
 impl<B: Bay, R: Runtime> Host<B, R> {
     /// Scrubs the drive repeatedly at the rate that `pace` returns; `None` disables scrubbing.
-    pub async fn scrub_forever<M: Mailbox>(
-        self: Rc<Self>,
-        store: Store<M, R>,
-        pace: impl Fn() -> Option<Pace>,
-    ) {
+    pub async fn scrub_forever(self: Rc<Self>, store: Store, pace: impl Fn() -> Option<Pace>) {
         loop {
             let drive = self.drive().filter(|drive| self.is_to_be_scrubbed(drive));
             let present = pace();
@@ -37,7 +33,7 @@ impl<B: Bay, R: Runtime> Host<B, R> {
     }
 
     /// Hands corrupt shards to healing that compaction has found, or for which an earlier attempt has failed.
-    pub(super) fn report_corrupt_shards<M: Mailbox>(self: &Rc<Self>, store: &Store<M, R>) {
+    pub(super) fn report_corrupt_shards(self: &Rc<Self>, store: &Store) {
         let Some(drive) = self.drive().filter(|_| !self.is_reporting.get()) else { return };
         let found = drive.take_unsound();
         if found.is_empty() {
@@ -63,10 +59,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
         drive.damaged().is_none() && !self.is_candidate(drive)
     }
 
-    async fn scrub_step<M: Mailbox>(
+    async fn scrub_step(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
         pace: Pace,
     ) -> Duration {
         let scrubbed = match drive.scrub(pace).await {
@@ -90,10 +86,10 @@ impl<B: Bay, R: Runtime> Host<B, R> {
 
     /// Marks the shard as missing, so that healing rebuilds it. Where the drive or the set cannot do that now, the shard
     /// is deferred and the result is `false`.
-    async fn hand_to_healing<M: Mailbox>(
+    async fn hand_to_healing(
         &self,
         drive: &Rc<Drive<R, B::Storage>>,
-        store: &Store<M, R>,
+        store: &Store,
         unsound: Unsound,
     ) -> bool {
         let payload = unsound.payload;

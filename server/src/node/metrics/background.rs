@@ -58,11 +58,11 @@ impl Background {
 
 /// Where one core reads it.
 pub(in crate::node) struct Gauges {
-    store: Store<CoreMailbox, GlommioRuntime>,
+    store: Store,
     places: Rc<Places>,
     hosts: Hosts,
     inodes: BTreeMap<Seat, Rc<Inodes>>,
-    survey: Option<Rc<Survey<CoreMailbox, GlommioRuntime>>>,
+    survey: Option<Rc<Survey>>,
     began: Moment,
 }
 
@@ -75,7 +75,7 @@ struct Inodes {
 
 impl Gauges {
     pub(in crate::node) fn new(
-        store: Store<CoreMailbox, GlommioRuntime>,
+        store: Store,
         places: Rc<Places>,
         hosts: Hosts,
         adjusted: Adjusted,

@@ -12,7 +12,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime, WallMs};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn, WallMs};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
@@ -112,8 +113,8 @@ pub(super) struct Surveyed {
 }
 
 /// The usage scanner, which runs on one core of the node.
-pub(super) struct Survey<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub(super) struct Survey {
+    store: Store,
     nodes: u32,
     /// Between two passes, as it is set now.
     pause: Box<dyn Fn() -> Duration>,
@@ -124,9 +125,9 @@ pub(super) struct Survey<M: Mailbox, R: Runtime> {
     surveyed: RefCell<Surveyed>,
 }
 
-impl<M: Mailbox, R: Runtime> Survey<M, R> {
+impl Survey {
     pub(super) fn new(
-        store: Store<M, R>,
+        store: Store,
         nodes: u32,
         pause: impl Fn() -> Duration + 'static,
     ) -> Rc<Self> {

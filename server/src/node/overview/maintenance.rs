@@ -8,7 +8,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -46,10 +47,7 @@ pub(crate) enum Obstacle {
     Timeout,
 }
 
-pub(super) async fn check<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    places: &Places,
-) -> Result<(), Obstacle> {
+pub(super) async fn check(store: &Store, places: &Places) -> Result<(), Obstacle> {
     if places.nodes.len() == 1 {
         return Err(Obstacle::OnlyNode);
     }
@@ -61,11 +59,7 @@ pub(super) async fn check<M: Mailbox, R: Runtime>(
     }
 }
 
-async fn check_set<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    places: &Places,
-    set: SetIndex,
-) -> Result<(), Obstacle> {
+async fn check_set(store: &Store, places: &Places, set: SetIndex) -> Result<(), Obstacle> {
     // The last look may be older than the stop of the previous node.
     let state = probe::drives(store, places, set).await;
     let remaining = drives_to_check(&state, drives_here(places, set))?;
@@ -98,8 +92,8 @@ fn drives_to_check(state: &SetState, stopping: DriveSet) -> Result<DriveSet, Obs
     }
 }
 
-async fn check_key<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+async fn check_key(
+    store: &Store,
     places: &Places,
     set: SetIndex,
     key: &Key,

@@ -4,8 +4,9 @@
 use std::pin::pin;
 
 use basalt_engine::Error;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::SetIndex;
 use basalt_net::mailbox::Mailbox;
@@ -23,11 +24,7 @@ use crate::object::repair::membership::map_key;
 const PATIENCE_NAPS: u32 = 4;
 
 /// The drives of a set as they are now, without regard to objects pending heal.
-pub(super) async fn drives<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    places: &Places,
-    set: SetIndex,
-) -> SetState {
+pub(super) async fn drives(store: &Store, places: &Places, set: SetIndex) -> SetState {
     let all = DriveSet::all(store.mailbox().drive_count(set));
     // A node that is silent right now may speak, and its drives answer, before the second is over.
     let ask = |request: Request| {
@@ -69,8 +66,8 @@ pub(super) async fn drives<M: Mailbox, R: Runtime>(
 }
 
 /// As [`drives`], and whether objects are pending heal. `backlog` carries that from look to look.
-pub(super) async fn look<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+pub(super) async fn look(
+    store: &Store,
     places: &Places,
     set: SetIndex,
     backlog: &mut Backlog,

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{DriveStatus, Member, Reply, Request, SetMap};
-use basalt_engine::seam::{Runtime, WallMs};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn, WallMs};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Epoch, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -79,16 +80,11 @@ pub(crate) fn drawn(drives: &str) -> SetState {
 }
 
 /// Writes an object that is large enough to be erasure-coded.
-pub(crate) async fn put<M: Mailbox, R: Runtime>(store: &Store<M, R>, bucket: &str, key: &str) {
+pub(crate) async fn put(store: &Store, bucket: &str, key: &str) {
     put_sized(store, bucket, key, 50_000).await;
 }
 
-pub(super) async fn put_sized<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    bucket: &str,
-    key: &str,
-    bytes: usize,
-) {
+pub(super) async fn put_sized(store: &Store, bucket: &str, key: &str, bytes: usize) {
     let put = Put {
         bucket: bucket.to_owned(),
         key: Bytes::from(key.to_owned()),
@@ -102,12 +98,7 @@ pub(super) async fn put_sized<M: Mailbox, R: Runtime>(
 }
 
 /// Has a drive of set 0 find its shard of an object corrupt.
-pub(crate) async fn damage_shard<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    bucket: &str,
-    key: &str,
-    drive: DriveIndex,
-) {
+pub(crate) async fn damage_shard(store: &Store, bucket: &str, key: &str, drive: DriveIndex) {
     let incarnation = store.bucket(bucket).await.expect("it exists").incarnation;
     let key = Key::new(Keyspace::Objects, incarnation, key.as_bytes());
     let ask =

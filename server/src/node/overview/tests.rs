@@ -17,7 +17,7 @@ use crate::object::testing::{TestMailbox, TestStore, WALL_START_MS, settle_all};
 
 const SET: SetIndex = SetIndex(0);
 
-type SimStore = Store<TestMailbox, SimRuntime>;
+type SimStore = Store;
 
 /// Runs a test on four nodes of one drive each, with one bucket.
 fn simulate(test: impl AsyncFnOnce(SimStore) + 'static) {
@@ -30,7 +30,7 @@ fn simulate(test: impl AsyncFnOnce(SimStore) + 'static) {
 }
 
 fn take_offline(store: &SimStore, drives: &[u8]) {
-    store.mailbox().off.replace(drives.iter().copied().map(DriveIndex).collect());
+    store.test_mailbox().off.replace(drives.iter().copied().map(DriveIndex).collect());
 }
 
 async fn may_stop(store: &SimStore, node: u16) -> Result<(), Obstacle> {
@@ -41,7 +41,7 @@ async fn may_stop(store: &SimStore, node: u16) -> Result<(), Obstacle> {
 
 /// Keeps writes in flight for as long as the simulation runs; counts those that ended.
 fn start_writers(store: &SimStore) -> Rc<Cell<usize>> {
-    store.mailbox().way.set(Duration::from_millis(50));
+    store.test_mailbox().way.set(Duration::from_millis(50));
     let written = Rc::new(Cell::new(0));
     for writer in 0..8 {
         let (store, written) = (store.clone(), written.clone());

@@ -5,15 +5,16 @@
 //! proposal that is not known to be decided therefore never was and never will be, and all drives
 //! that hold it may discard it.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Certificate, Digest, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Ballot, DriveIndex, Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
 
 use crate::object::error::Result;
 use crate::object::store::Store;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Sees to a key in which nothing can be decided because its bucket is closing or gone. A closing
     /// that its closer left is brought to its end first, and the key is settled after that.
     pub(in crate::object) async fn settle_in_closed_bucket(

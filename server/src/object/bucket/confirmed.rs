@@ -5,8 +5,9 @@
 //! read that started after it learned that generation. Usually this is the request's first read.
 
 use ahash::AHashMap;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Kind, Record};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
 
@@ -50,7 +51,7 @@ impl Confirmed {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// To be called after `key` was read, and before `record` is proposed for it.
     pub(in crate::object) async fn confirm_bucket(
         &self,

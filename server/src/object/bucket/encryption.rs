@@ -1,7 +1,8 @@
 //! A bucket's default encryption. It is stored in the bucket's record, which every write reads
 //! anyway. Whether the bucket blocks SSE-C is a separate setting, which only SSE-C writes read.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -51,7 +52,7 @@ impl DefaultEncryption {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Whether an object that is written to the bucket now is encrypted.
     pub async fn encrypts(&self, bucket: &str) -> Result<bool> {
         let default = self.bucket(bucket).await?.encryption;

@@ -3,15 +3,16 @@
 
 use std::collections::BTreeSet;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
 
 use crate::object::error::{Error, Result};
 use crate::object::store::Store;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// The incarnations of which any drive of the set knows a key in one of `spaces`, now or once.
     pub(in crate::object) async fn incarnations(
         &self,

@@ -4,8 +4,9 @@
 //! Invariants: object lock cannot be disabled, and a bucket with object lock keeps every version of
 //! every key.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Protection, Retention, RetentionMode};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, BytesMut};
 
@@ -78,7 +79,7 @@ impl Lock {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Enables object lock on a fully versioned bucket, or changes its default retention. Existing
     /// versions do not change.
     pub async fn set_lock(&self, name: &str, lock: Lock) -> Result<()> {

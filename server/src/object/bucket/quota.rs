@@ -9,8 +9,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ahash::AHashMap;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Record;
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::units::Incarnation;
 use basalt_net::mailbox::Mailbox;
 
@@ -117,7 +118,7 @@ impl Known {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Room for `bytes` more in a bucket. Nothing is asked where it has no quota.
     pub(in crate::object) async fn claim_room(
         &self,

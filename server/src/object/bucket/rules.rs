@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::{ATTEMPTS, SYSTEM_SET, Value};
@@ -58,7 +59,7 @@ impl Editions {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Replaces the lifecycle rules. No deletion under the old rules starts after this returns.
     pub async fn set_rules(&self, bucket: &str, rules: Option<&Rules>) -> Result<()> {
         self.set_presented_rules(bucket, rules, None).await

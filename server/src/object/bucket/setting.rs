@@ -1,8 +1,9 @@
 //! Named per-bucket settings. Each is a system key that includes the bucket's incarnation, so it
 //! does not outlive the bucket. Values are stored as payloads because they may not fit in a record.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, VersionId};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
@@ -17,7 +18,7 @@ use crate::object::payload::stage;
 use crate::object::repair::lost::refuse_lost;
 use crate::object::store::{Place, Store};
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     pub async fn bucket_setting(&self, bucket: &str, name: &str) -> Result<Option<Bytes>> {
         let key = self.setting_key(bucket, name).await?;
         let place = setting_place();

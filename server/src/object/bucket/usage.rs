@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Incarnation, SetIndex};
 use basalt_engine::usage::Usage;
 use basalt_net::mailbox::Mailbox;
@@ -23,7 +24,7 @@ const DRIVES_ASKED: usize = 3;
 
 type Page = (Vec<(Incarnation, Usage)>, bool);
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// All buckets with their usage.
     pub async fn used_buckets(&self) -> Result<Vec<(Bucket, Usage)>> {
         let buckets = self.buckets().await?;

@@ -3,8 +3,9 @@
 //! Invariant: the signature and checksums are verified against the bytes that the client sent, as
 //! for an unencrypted body.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, OperationId};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -27,7 +28,7 @@ impl ObjectKey {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Stages the body of an object or part, whose layout is that of [`ObjectKey::payload_bytes`]. Its MD5 is
     /// what the ETag is to be.
     pub(in crate::object) async fn stage_body(

@@ -10,7 +10,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::veil::KEY_OF_OBJECTS as NAME;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -53,7 +54,7 @@ impl KeyOfObjects {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Gives this core the operator's keys.
     pub fn wrap_with(&self, wrapping: WrappingKeys) {
         self.key_of_objects().wrapping.replace(Some(Rc::new(wrapping)));

@@ -14,9 +14,9 @@ const NOW_MS: i64 = 1_700_000_000_000;
 const BUCKET: &str = "bucket";
 static KEY: Bytes = Bytes::from_static(b"key");
 
-type TestPass = Pass<TestMailbox, SimRuntime>;
+type TestPass = Pass;
 
-struct Tested(Store<TestMailbox, SimRuntime>);
+struct Tested(Store);
 
 fn run(seed: u64, rules: Vec<Rule>, story: impl AsyncFnOnce(&Tested) + 'static) {
     let world = TestStore::with_drives(seed, NOW_MS, 1, BlockCount(64 << 8)).upgraded();
@@ -82,7 +82,7 @@ impl Tested {
 
     async fn begin(&self, day: i64, page: u32) -> TestPass {
         let offset_ms = day * DAY_MS.cast_signed();
-        self.0.runtime().set_wall(WallSkew { offset_ms, drift_ppm: 0 });
+        self.0.sim_runtime().set_wall(WallSkew { offset_ms, drift_ppm: 0 });
         Pass { page, ..Box::pin(Pass::begin(&self.0, BUCKET)).await.unwrap().unwrap() }
     }
 
@@ -262,7 +262,7 @@ fn tags_that_race_a_removal_are_refused_or_keep_their_version() {
                 tested.delete(Some(newer)).await;
             }
             let removal = tested.judged().await;
-            tested.0.mailbox().way.set(Duration::from_millis(1));
+            tested.0.test_mailbox().way.set(Duration::from_millis(1));
             let tagging = async {
                 tested.0.runtime().sleep(Duration::from_micros(600 * seed)).await;
                 tested.tag(archived).await

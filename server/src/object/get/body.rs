@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use basalt_engine::drive::KEPT_FOR;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -29,11 +30,11 @@ const KEEP_AGAIN: Duration = KEPT_FOR.checked_div(3).expect("three is not zero")
 /// Streams an object: first the bytes already in memory, then each payload. A started read
 /// completes even if the object is deleted or overwritten: drives keep a payload once they have
 /// served part of it, and are asked to keep the others before the first byte is returned.
-pub struct ObjectBody<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub struct ObjectBody {
+    store: Store,
     key: Key,
     bytes: Option<Bytes>,
-    current: Option<PayloadReader<M, R>>,
+    current: Option<PayloadReader>,
     later: VecDeque<(Layout, Span)>,
     /// When drives were told last to keep what is still to come. `None`: nothing was read yet.
     kept: Option<Moment>,
@@ -44,7 +45,7 @@ pub struct ObjectBody<M: Mailbox, R: Runtime> {
     fetching: Option<Box<Fetching>>,
 }
 
-impl<M: Mailbox, R: Runtime> ObjectBody<M, R> {
+impl ObjectBody {
     /// It takes room in memory as it is read, and waits for it.
     pub(super) fn in_line(mut self) -> Self {
         self.turn.admission = Some(self.store.reading().clone());
@@ -63,7 +64,7 @@ impl<M: Mailbox, R: Runtime> ObjectBody<M, R> {
         self.later.is_empty() || self.keep().await
     }
 
-    pub(super) fn of(store: &Store<M, R>, key: &Key) -> Self {
+    pub(super) fn of(store: &Store, key: &Key) -> Self {
         Self {
             store: store.clone(),
             key: key.clone(),
@@ -157,7 +158,7 @@ impl<M: Mailbox, R: Runtime> ObjectBody<M, R> {
     }
 
     /// Has drives keep what is still to come. Whether it is there.
-    fn keep(&self) -> impl Future<Output = bool> + use<M, R> {
+    fn keep(&self) -> impl Future<Output = bool> + use<> {
         let (payloads, store) = (self.payloads(), self.store.clone());
         async move { store.keep(payloads.into_iter()).await }
     }
@@ -221,7 +222,7 @@ impl<M: Mailbox, R: Runtime> ObjectBody<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Body for ObjectBody<M, R> {
+impl Body for ObjectBody {
     fn keeper(&self) -> Option<Box<dyn Fn()>> {
         let (store, payloads) = (self.store.clone(), self.payloads());
         let keep = move || {

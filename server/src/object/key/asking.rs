@@ -10,8 +10,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::Error as DriveError;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, SET_DRIVES_MAX, SetIndex};
 use basalt_net::budget::Budget;
@@ -53,8 +54,8 @@ fn patience_min(work: Work) -> Duration {
 }
 
 /// A core's estimates of drive latency.
-pub(in crate::object) struct Asking<R> {
-    clock: R,
+pub(in crate::object) struct Asking {
+    clock: RuntimeHandle,
     holdup: Rc<Holdup>,
     /// By set.
     paces: RefCell<Vec<Pace>>,
@@ -64,8 +65,12 @@ pub(in crate::object) struct Asking<R> {
     writing: RefCell<Vec<[u32; SET_DRIVES_MAX]>>,
 }
 
-impl<R: Runtime> Asking<R> {
-    pub(in crate::object) fn new(clock: R, holdup: Rc<Holdup>, quorums: &[Quorums]) -> Rc<Self> {
+impl Asking {
+    pub(in crate::object) fn new(
+        clock: RuntimeHandle,
+        holdup: Rc<Holdup>,
+        quorums: &[Quorums],
+    ) -> Rc<Self> {
         let paces = quorums.iter().map(|quorums| Pace::new(*quorums)).collect();
         let writing = RefCell::new(vec![[0; SET_DRIVES_MAX]; quorums.len()]);
         let lags = RefCell::new(quorums.iter().map(|quorums| Lag::new(quorums.drives)).collect());
@@ -118,7 +123,7 @@ impl<R: Runtime> Asking<R> {
     }
 }
 
-impl<R: Runtime> Watch for Asking<R> {
+impl Watch for Asking {
     fn answered(&self, question: &Question, drive: DriveIndex, reply: &Reply) {
         if matches!(reply, Reply::Failed(DriveError::Unavailable { .. })) {
             return self.unanswered(question, drive);
@@ -142,7 +147,8 @@ impl<R: Runtime> Watch for Asking<R> {
 }
 
 /// [`Mailbox::send`] or [`Mailbox::insist`].
-pub(in crate::object) type Sending<M> = fn(&M, SetIndex, Vec<(DriveIndex, Request)>) -> Replies;
+pub(in crate::object) type Sending =
+    fn(&dyn Mailbox, SetIndex, Vec<(DriveIndex, Request)>) -> Replies;
 
 /// A request to several drives and the replies so far.
 pub(in crate::object) struct Asked {
@@ -171,14 +177,14 @@ impl Asked {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Sends requests that are all of one kind, and has their answers timed.
     pub(in crate::object) fn ask(
         &self,
         set: SetIndex,
         requests: Vec<(DriveIndex, Request)>,
     ) -> Asked {
-        self.ask_by(M::send, set, requests)
+        self.ask_by(<dyn Mailbox>::send, set, requests)
     }
 
     /// As [`Self::ask`], for who fails without the answers ([`Mailbox::insist`]).
@@ -187,23 +193,18 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         set: SetIndex,
         requests: Vec<(DriveIndex, Request)>,
     ) -> Asked {
-        self.ask_by(M::insist, set, requests)
+        self.ask_by(<dyn Mailbox>::insist, set, requests)
     }
 
     /// The tries of who fails where too few drives answer: the second insists. Drives that were waited for in vain get none.
-    pub(in crate::object) fn tries(&self) -> impl Iterator<Item = Sending<M>> {
+    pub(in crate::object) fn tries(&self) -> impl Iterator<Item = Sending> {
         let patience = self.runtime().now().plus(STEP_DEADLINE);
-        let again = std::iter::once(M::insist as Sending<M>);
-        std::iter::once(M::send as Sending<M>)
+        let again = std::iter::once(<dyn Mailbox>::insist as Sending);
+        std::iter::once(<dyn Mailbox>::send as Sending)
             .chain(again.filter(move |_| self.runtime().now() < patience))
     }
 
-    fn ask_by(
-        &self,
-        send: Sending<M>,
-        set: SetIndex,
-        requests: Vec<(DriveIndex, Request)>,
-    ) -> Asked {
+    fn ask_by(&self, send: Sending, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Asked {
         let sent = self.runtime().now();
         let Some((_, first)) = requests.first() else { return Asked::nothing(set, sent) };
         let work = Work::of(first);

@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use basalt_engine::generation::has_expired;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::PayloadForm;
 use basalt_engine::request::{Certificate, Refusal, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_net::mailbox::{Mailbox, Replies};
 use basalt_net::reader::Head;
@@ -21,7 +22,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 /// Times that it begins anew because the map of the set changed.
 const MAPS_MAX: usize = 16;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Has W drives of the set at least learn the `head` of a key, which was found to be due under the generation
     /// `seen`. `action` says what fails otherwise.
     pub(in crate::object) async fn hand_on(

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::generation;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Record;
 use basalt_engine::request::{Certificate, Digest, Reply, Request, SmallShard};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex, Slot};
 use basalt_net::lookup::{Found, Lookup};
@@ -102,7 +103,7 @@ pub(in crate::object) fn live(head: Option<&Head>) -> Option<&Record> {
     head.map(|(_, record)| record).filter(|record| record.kind().is_live())
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Reads a key's head, deciding what may be pending. A log that is on its way here is taken over.
     pub(in crate::object) async fn read_key(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
         let here = async || self.read_key_here(set, key).await;

@@ -2,8 +2,9 @@
 //! deleted and purged since, so the write must not rely on its first read. It determines its
 //! outcome from a new read and from late replies to its proposals.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request, SetMap};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Epoch, Key, OperationId, SetIndex};
 use basalt_net::exchange::{Exchange, Step};
 use basalt_net::mailbox::Mailbox;
@@ -93,7 +94,7 @@ impl<E: Exchange> Exchange for Counted<'_, E> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// What has become of a write whose read has expired.
     pub(super) async fn fate_of<J: Fn(Option<&Head>) -> Wish>(
         &self,

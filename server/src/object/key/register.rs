@@ -5,9 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::generation::{is_bridge, is_end};
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
 use basalt_net::exchange::Exchange;
@@ -136,7 +137,7 @@ impl Write {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Gets over what ended a write, once also over a lack of drives: what comes next waits for those that
     /// may be back in a moment.
     async fn get_over(

@@ -3,9 +3,10 @@
 //! of the caller's read does not matter.
 
 use basalt_engine::generation::is_bridge;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Record;
 use basalt_engine::request::Certificate;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, OperationId, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::{Ended, Proposal};
@@ -31,7 +32,7 @@ impl Winner {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Has the slot decided if anything may have been chosen there. Answers whether it is decided now;
     /// if not, nothing was chosen in it before this call.
     pub(in crate::object) async fn decide_slot(

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{ListAfter, ListPage, ListRequest, PageFingerprint, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Keyspace};
 use basalt_net::mailbox::Mailbox;
@@ -20,9 +21,9 @@ const PAGE_DEADLINE: Duration = Duration::from_secs(5);
 
 impl Range {
     /// What drives are asked that have the present map of the set.
-    pub(super) async fn request<M: Mailbox, R: Runtime>(
+    pub(super) async fn request(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
         after: Option<ListAfter>,
     ) -> Result<ListRequest> {
         let seals = match &mut self.seals {
@@ -40,9 +41,9 @@ impl Range {
     }
 
     /// A page that R voting drives would answer alike; `None` where they do not, or not all answer.
-    pub(super) async fn agreed_page<M: Mailbox, R: Runtime>(
+    pub(super) async fn agreed_page(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
         after: Option<ListAfter>,
     ) -> Result<Option<ListPage>> {
         let request = self.request(store, after).await?;
@@ -79,9 +80,9 @@ impl Range {
     }
 
     /// A page from at least R voting drives.
-    pub(super) async fn pages<M: Mailbox, R: Runtime>(
+    pub(super) async fn pages(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
         after: Option<ListAfter>,
     ) -> Result<Vec<ListPage>> {
         for _ in 0..MAPS_MAX {
@@ -93,9 +94,9 @@ impl Range {
     }
 
     /// As [`Self::pages`]; `None` where a drive had a newer map of the set, for which it was asked.
-    async fn pages_on_map<M: Mailbox, R: Runtime>(
+    async fn pages_on_map(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
         after: Option<ListAfter>,
     ) -> Result<Option<Vec<ListPage>>> {
         let asked = self.request(store, after).await?;

@@ -2,8 +2,9 @@
 //! pages until the first key fails. Drives cannot report where the unreadable range ends, so the
 //! end is found by bisection.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{KEY_BYTES_MAX, Key};
 use basalt_net::mailbox::Mailbox;
 
@@ -17,9 +18,9 @@ const FURTHER_BYTES: usize = 64;
 impl Range {
     /// Makes ready to go on after the page behind `after` has failed. Fails for a range that sets nothing aside, and where
     /// the end of the range cannot be listed either: then the set is unavailable.
-    pub(super) async fn skip_failure<M: Mailbox, R: Runtime>(
+    pub(super) async fn skip_failure(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
         after: Option<ListAfter>,
         error: Error,
     ) -> Result<()> {

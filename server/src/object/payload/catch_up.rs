@@ -13,9 +13,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use basalt_engine::Error as DriveError;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -84,15 +85,15 @@ impl Recipients {
 }
 
 /// The payload that is being written.
-pub(super) struct Target<'a, M: Mailbox, R: Runtime> {
-    pub store: &'a Store<M, R>,
+pub(super) struct Target<'a> {
+    pub store: &'a Store,
     pub key: &'a Key,
     pub operation: OperationId,
     pub layout: &'a Layout,
     pub recipients: &'a Recipients,
 }
 
-impl<M: Mailbox, R: Runtime> Target<'_, M, R> {
+impl Target<'_> {
     /// Runs beside the writer, and is dropped when the body has ended.
     pub(super) async fn catch_up_forever(&self) -> Infallible {
         let clock = self.store.runtime();

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -36,7 +37,7 @@ const HOLDS: Question =
 const KEEP: Question =
     Question { request: |payloads| Request::Keep { payloads }, insists_at_once: true };
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Whether k shards of each of the record's payloads are durable on drives that answer.
     pub(in crate::object) async fn is_within_reach(&self, record: &Record) -> bool {
         self.are_within_reach(record.payloads()).await
@@ -130,7 +131,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let mut open: DriveSet = (0..drives).map(DriveIndex).collect();
         let mut shards = vec![0; layouts.len()];
         for send in self.tries() {
-            let send = if question.insists_at_once { M::insist } else { send };
+            let send = if question.insists_at_once { <dyn Mailbox>::insist } else { send };
             let requests = open.iter().map(|drive| (drive, (question.request)(payloads.clone())));
             let mut replies = send(self.mailbox(), set, requests.collect());
             let deadline = self.runtime().now().plus(DEADLINE);

@@ -8,9 +8,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Clock, Runtime};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::{DriveSet, ShardSet};
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_net::lag::Lag;
@@ -54,8 +55,8 @@ impl std::ops::AddAssign for WindowCounts {
 }
 
 /// Reads bytes `span` of one payload, in order.
-pub(in crate::object) struct PayloadReader<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub(in crate::object) struct PayloadReader {
+    store: Store,
     /// What is being read.
     key: Key,
     layout: Layout,
@@ -113,9 +114,9 @@ struct Reading {
     _room: Option<Permit>,
 }
 
-impl<M: Mailbox, R: Runtime> PayloadReader<M, R> {
+impl PayloadReader {
     pub(in crate::object) fn new(
-        store: Store<M, R>,
+        store: Store,
         key: Key,
         layout: Layout,
         span: Span,

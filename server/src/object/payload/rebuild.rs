@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use basalt_engine::buffer::Buffer;
 use basalt_engine::checksum::{self, RUN_BLOCKS};
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Reply, Request, SmallShard};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::{DriveSet, ShardSet};
 use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex, Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -25,8 +26,8 @@ const STEP_DEADLINE: Duration = Duration::from_secs(20);
 const OTHERS_AFTER: Duration = Duration::from_secs(1);
 
 /// Makes shards of `layout` durable on the drives that lack them. Answers what became of each.
-pub(in crate::object) async fn rebuild_shards<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+pub(in crate::object) async fn rebuild_shards(
+    store: &Store,
     key: &Key,
     record: &Record,
     layout: &Layout,
@@ -43,8 +44,8 @@ pub(in crate::object) async fn rebuild_shards<M: Mailbox, R: Runtime>(
 }
 
 /// Writes one run of the open, unsealed shards on `lacking`, read from `sources` if they answer. Answers what became of each.
-pub(super) async fn rebuild_run<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+pub(super) async fn rebuild_run(
+    store: &Store,
     key: &Key,
     layout: &Layout,
     run: u64,
@@ -66,8 +67,8 @@ pub(super) async fn rebuild_run<M: Mailbox, R: Runtime>(
     rebuild.outcomes()
 }
 
-struct Rebuild<'a, M: Mailbox, R: Runtime> {
-    store: &'a Store<M, R>,
+struct Rebuild<'a> {
+    store: &'a Store,
     key: &'a Key,
     layout: &'a Layout,
     wanted: Vec<Wanted>,
@@ -83,7 +84,7 @@ struct Wanted {
     failed: Option<Error>,
 }
 
-impl<M: Mailbox, R: Runtime> Rebuild<'_, M, R> {
+impl Rebuild<'_> {
     fn outcomes(self) -> Vec<(DriveIndex, Result<()>)> {
         let became = |Wanted { drive, failed, .. }| (drive, failed.map_or(Ok(()), Err));
         self.wanted.into_iter().map(became).collect()

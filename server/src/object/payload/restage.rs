@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, OperationId, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -27,8 +28,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 const FRESH_BITS: u128 = (1 << 80) - 2;
 
 /// Writes the payload of `staged` again. Fails with `shortfall` if that does not help.
-pub(super) async fn restage<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+pub(super) async fn restage(
+    store: &Store,
     key: &Key,
     staged: Staged,
     shortfall: Error,
@@ -52,11 +53,7 @@ pub(super) async fn restage<M: Mailbox, R: Runtime>(
 }
 
 /// The same parity over the drives that answer now; `None` without a write quorum.
-async fn spread_now<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
-    key: &Key,
-    first: &Layout,
-) -> Option<Spread> {
+async fn spread_now(store: &Store, key: &Key, first: &Layout) -> Option<Spread> {
     let (set, parity) = (SetIndex(first.set), first.parity_shards);
     let online = store.for_records().read_key_here(set, key).await.ok()?.answered;
     let down = DriveSet::all(store.drive_count(set)) - online;
@@ -66,16 +63,16 @@ async fn spread_now<M: Mailbox, R: Runtime>(
 }
 
 /// A stored payload as a body to write.
-pub(in crate::object) struct FromDrives<M: Mailbox, R: Runtime>(PayloadReader<M, R>);
+pub(in crate::object) struct FromDrives(PayloadReader);
 
-impl<M: Mailbox, R: Runtime> FromDrives<M, R> {
-    pub(in crate::object) fn new(store: &Store<M, R>, key: &Key, layout: &Layout) -> Self {
+impl FromDrives {
+    pub(in crate::object) fn new(store: &Store, key: &Key, layout: &Layout) -> Self {
         let span = Span { start: 0, end: layout.bytes };
         Self(PayloadReader::new(store.clone(), key.clone(), layout.clone(), span, Turn::default()))
     }
 }
 
-impl<M: Mailbox, R: Runtime> Source for FromDrives<M, R> {
+impl Source for FromDrives {
     async fn next(&mut self) -> std::result::Result<Option<Bytes>, SourceError> {
         // What cannot be read is missing at the end, and nothing comes of the write.
         self.0.next().await.map_err(|_| SourceError::Incomplete)

@@ -16,9 +16,10 @@ use std::time::Duration;
 use basalt_engine::Error as DriveError;
 use basalt_engine::buffer::SharedBuffer;
 use basalt_engine::checksum;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request, SmallShard};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, OperationId, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -90,8 +91,8 @@ pub(super) enum Durable {
 }
 
 /// The drives that take shards of one payload, and which of them still keep up.
-pub(in crate::object) struct Shards<'a, M: Mailbox, R: Runtime> {
-    store: &'a Store<M, R>,
+pub(in crate::object) struct Shards<'a> {
+    store: &'a Store,
     key: &'a Key,
     operation: OperationId,
     layout: &'a Layout,
@@ -103,8 +104,8 @@ pub(in crate::object) struct Shards<'a, M: Mailbox, R: Runtime> {
     behind: VecDeque<InFlight>,
 }
 
-impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
-    pub(super) fn new(target: &Target<'a, M, R>) -> Self {
+impl<'a> Shards<'a> {
+    pub(super) fn new(target: &Target<'a>) -> Self {
         let Target { store, key, operation, layout, recipients } = *target;
         let set = SetIndex(layout.set);
         let (in_flight, behind) = (VecDeque::new(), VecDeque::new());
@@ -468,8 +469,8 @@ impl<'a, M: Mailbox, R: Runtime> Shards<'a, M, R> {
 
 /// Seals the shards on `drives` once these have written what they were behind. What does not
 /// get there is repaired like any other shard that is owed.
-async fn seal_late<M: Mailbox, R: Runtime>(
-    store: Store<M, R>,
+async fn seal_late(
+    store: Store,
     set: SetIndex,
     payload: PayloadId,
     behind: Vec<Asked>,

@@ -13,9 +13,10 @@ use std::pin::pin;
 use basalt_engine::buffer::{Buffer, SharedBuffer};
 use basalt_engine::checksum::{self, RUN_BLOCKS, RunChecksums};
 use basalt_engine::codec;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
 use basalt_engine::request::SmallShard;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{
     BLOCK_BYTES, BlockCount, DriveIndex, Key, OperationId, PayloadId, SetIndex,
 };
@@ -49,8 +50,8 @@ pub(in crate::object) struct Staged {
 }
 
 /// Takes the whole body and stages it. On success every check of the body has passed.
-pub(in crate::object) async fn stage<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+pub(in crate::object) async fn stage(
+    store: &Store,
     key: &Key,
     operation: OperationId,
     layout: Layout,
@@ -61,8 +62,8 @@ pub(in crate::object) async fn stage<M: Mailbox, R: Runtime>(
 }
 
 /// As [`stage`], of a body that only its client could send again. The payload may end up with another layout and operation.
-pub(in crate::object) async fn stage_for_client<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+pub(in crate::object) async fn stage_for_client(
+    store: &Store,
     key: &Key,
     operation: OperationId,
     layout: Layout,
@@ -77,13 +78,13 @@ pub(in crate::object) async fn stage_for_client<M: Mailbox, R: Runtime>(
 }
 
 /// If the payload can be read and not acknowledged, the reason comes along, with the guard that frees it.
-async fn stage_once<'a, M: Mailbox, R: Runtime>(
-    store: &'a Store<M, R>,
+async fn stage_once<'a>(
+    store: &'a Store,
     key: &Key,
     operation: OperationId,
     layout: Layout,
     body: &mut impl Source,
-) -> Result<(Staged, Option<(Error, DiscardOnDrop<'a, M, R>)>)> {
+) -> Result<(Staged, Option<(Error, DiscardOnDrop<'a>)>)> {
     let mut hash = store.hashing().begin_for(body);
     let mut intake = Intake::new(body, layout.bytes);
     if layout.is_co_staged() {
@@ -120,9 +121,9 @@ async fn stage_once<'a, M: Mailbox, R: Runtime>(
 }
 
 /// Sends the whole body to the drives. If it has several windows, drives that drop out are caught up meanwhile.
-async fn write_windows<M: Mailbox, R: Runtime>(
-    target: &Target<'_, M, R>,
-    shards: &mut Shards<'_, M, R>,
+async fn write_windows(
+    target: &Target<'_>,
+    shards: &mut Shards<'_>,
     intake: &mut Intake<'_, impl Source>,
     hash: &mut BodyHash,
 ) -> Result<()> {
@@ -149,8 +150,8 @@ async fn write_windows<M: Mailbox, R: Runtime>(
 }
 
 /// Takes an empty body.
-pub(in crate::object) async fn stage_nothing<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+pub(in crate::object) async fn stage_nothing(
+    store: &Store,
     operation: OperationId,
     body: &mut impl Source,
 ) -> Result<Staged> {
@@ -180,16 +181,16 @@ impl Source for Whole {
 }
 
 /// Frees what was staged when a PUT ends before it proposes.
-struct DiscardOnDrop<'a, M: Mailbox, R: Runtime> {
-    store: &'a Store<M, R>,
+struct DiscardOnDrop<'a> {
+    store: &'a Store,
     set: SetIndex,
     payload: PayloadId,
     drives: Vec<DriveIndex>,
     armed: bool,
 }
 
-impl<'a, M: Mailbox, R: Runtime> DiscardOnDrop<'a, M, R> {
-    fn new(store: &'a Store<M, R>, layout: &Layout) -> Self {
+impl<'a> DiscardOnDrop<'a> {
+    fn new(store: &'a Store, layout: &Layout) -> Self {
         let drives = layout.order[..layout.shards()].iter().map(|&d| DriveIndex(d)).collect();
         let (set, payload) = (SetIndex(layout.set), layout.payload);
         Self { store, set, payload, drives, armed: true }
@@ -199,7 +200,7 @@ impl<'a, M: Mailbox, R: Runtime> DiscardOnDrop<'a, M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Drop for DiscardOnDrop<'_, M, R> {
+impl Drop for DiscardOnDrop<'_> {
     fn drop(&mut self) {
         if self.armed {
             self.store.discard(self.set, self.payload, &self.drives);
@@ -277,8 +278,8 @@ impl<'a, S: Source> Intake<'a, S> {
 }
 
 /// All shards of a payload whose shards ride in journals.
-async fn small_shards<M: Mailbox, R: Runtime>(
-    store: &Store<M, R>,
+async fn small_shards(
+    store: &Store,
     layout: &Layout,
     intake: &mut Intake<'_, impl Source>,
 ) -> Result<(Vec<Bytes>, Permit)> {

@@ -13,8 +13,9 @@
 use std::time::Duration;
 
 use basalt_engine::drive::KEPT_FOR;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::units::{Epoch, SetIndex};
 use basalt_net::mailbox::Mailbox;
 
@@ -47,7 +48,7 @@ impl Unnamed {
 #[derive(Default)]
 pub struct Renewal(Option<Moment>);
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// To be called before a record is proposed that names the payload, under the map of `epoch`.
     pub(in crate::object) async fn claim(
         &self,

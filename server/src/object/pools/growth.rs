@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{DriveStatus, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -48,7 +49,7 @@ struct ScanPage {
     unheard: DriveSet,
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Whether sets were added after the deployment was formatted.
     pub fn has_grown(&self) -> bool {
         self.sets().count() > self.homes().founded_sets()

@@ -13,9 +13,10 @@
 
 use std::collections::BTreeSet;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Fields, Kind, Layout, Record};
 use basalt_engine::request::Orphan;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace, OperationId, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::join_all;
@@ -77,7 +78,7 @@ fn object_of(key: &Key) -> Option<Key> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Moves the payloads that the set still holds for keys that left it. Calls `progress`
     /// periodically.
     pub async fn follow_logs(

@@ -9,9 +9,10 @@
 //! client uploads; clients can neither see nor end it. The upload ends before the forwarding record
 //! that retains the old payloads.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Etag, Fields, Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::SmallShard;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Key, OperationId, SetIndex, VersionId};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -32,7 +33,7 @@ use crate::object::version::archived_in;
 /// Parts that are written again at the same time.
 const PARTS_IN_FLIGHT: usize = 4;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// What the record of `key` says once all of its payloads are on the set `home`, and the copy that travels
     /// with it.
     pub(in crate::object) async fn rewritten(
@@ -77,8 +78,8 @@ fn upload_of(place: Place, object: &Key, version: VersionId) -> UploadPlace {
     UploadPlace::new(place, object.bucket(), object.name(), new_id(0, version.0))
 }
 
-struct Rewriting<'a, M: Mailbox, R: Runtime> {
-    store: &'a Store<M, R>,
+struct Rewriting<'a> {
+    store: &'a Store,
     place: Place,
     key: &'a Key,
     record: &'a Record,
@@ -87,7 +88,7 @@ struct Rewriting<'a, M: Mailbox, R: Runtime> {
     operation: OperationId,
 }
 
-impl<M: Mailbox, R: Runtime> Rewriting<'_, M, R> {
+impl Rewriting<'_> {
     /// What the record names from now on, and the copy that travels with it.
     async fn payloads(&self) -> Result<(Vec<Layout>, Option<SmallShard>)> {
         let own: Vec<Layout> = self.record.payloads().collect();
@@ -200,7 +201,7 @@ impl<M: Mailbox, R: Runtime> Rewriting<'_, M, R> {
         stage::stage(self.store, key, operation, layout, body).await
     }
 
-    fn body(&self, layout: &Layout) -> FromDrives<M, R> {
+    fn body(&self, layout: &Layout) -> FromDrives {
         FromDrives::new(self.store, self.key, layout)
     }
 }

@@ -11,7 +11,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, OperationId, SetIndex};
 use basalt_net::lookup::Found;
 use basalt_net::mailbox::Mailbox;
@@ -56,7 +57,7 @@ pub(in crate::object) enum Absence {
     Unsure,
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// What follows from `read`, where that found nothing on `set`; `then` was known when it began.
     pub(in crate::object) async fn absence(
         &self,

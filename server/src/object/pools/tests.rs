@@ -9,7 +9,7 @@ use crate::object::testing::{DRIVES, TestMailbox, TestStore, bare_record};
 use crate::object::{Condition, Deletion, Store};
 use crate::placement::assignment::Move;
 
-type Grown = Store<TestMailbox, SimRuntime>;
+type Grown = Store;
 
 async fn open_next_move(store: &Grown) -> Move {
     store.begin_moves().await.unwrap();
@@ -27,7 +27,7 @@ async fn about_to_move(store: &Grown, kind: Kind) -> (Move, Key) {
     let key = |number: u32| Key::new(Keyspace::Objects, incarnation, number.to_string().as_bytes());
     let key = (0..1000).map(key).find(moves).unwrap();
     let record = bare_record(store, kind);
-    for drive in store.mailbox().drives.chunks(DRIVES.into()).nth(one.from.0.into()).unwrap() {
+    for drive in store.test_mailbox().drives.chunks(DRIVES.into()).nth(one.from.0.into()).unwrap() {
         let (epoch, key, record) = (drive.map().epoch, key.clone(), record.clone());
         let learn = Request::Learn { epoch, key, slot: Slot::first(1), record, copy: None };
         assert!(matches!(drive.handle(learn).await, Reply::Accepted { .. }));
@@ -45,13 +45,13 @@ fn a_seal_without_payload_stays_until_all_new_drives_have_its_record() {
     let store = world.store.for_records();
     world.simulation.block_on(&world.runtime, async move {
         let (one, key) = about_to_move(&store, Kind::Marker).await;
-        store.mailbox().off.borrow_mut().push(DriveIndex(2 * DRIVES));
+        store.test_mailbox().off.borrow_mut().push(DriveIndex(2 * DRIVES));
         store.move_logs(&one, drop).await.unwrap();
         store.follow_logs(one.from, drop).await.unwrap();
         assert_eq!(kind_on(&store, one.to, &key).await, Some(Kind::Marker));
         assert_eq!(kind_on(&store, one.from, &key).await, Some(Kind::Moved));
 
-        store.mailbox().off.borrow_mut().clear();
+        store.test_mailbox().off.borrow_mut().clear();
         store.follow_logs(one.from, drop).await.unwrap();
         assert_eq!(kind_on(&store, one.from, &key).await, Some(Kind::Tombstone));
     });
@@ -73,7 +73,7 @@ fn a_later_move_does_not_bring_back_what_is_purged_and_still_sealed() {
         store.delete("bucket", &deletion).await.unwrap();
         store.settle_key(first.to, &key).await.unwrap();
         let slot = store.read_key_here(first.to, &key).await.unwrap().head().unwrap().0;
-        for drive in &store.mailbox().drives[2 * usize::from(DRIVES)..] {
+        for drive in &store.test_mailbox().drives[2 * usize::from(DRIVES)..] {
             let keys = vec![(key.clone(), slot)];
             drive.handle(Request::Purge { epoch: drive.map().epoch, keys }).await;
         }

@@ -8,9 +8,10 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::generation::has_expired;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Kind;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::Incarnation;
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
@@ -25,7 +26,7 @@ use crate::object::list::Range;
 /// Marks that one round asks of a drive.
 const MARKS_MAX: u32 = 1024;
 
-impl<M: Mailbox, R: Runtime> Purge<M, R> {
+impl Purge {
     /// Notes buckets that are closed on a drive and deleted, and ends what is left in them.
     pub(super) async fn note_buckets(&mut self, generation: u32) -> Result<()> {
         let (store, set, after) = (&self.store, self.set, self.buckets_after);

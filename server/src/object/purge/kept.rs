@@ -9,9 +9,10 @@
 
 use std::collections::BTreeSet;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Kind, PayloadForm, Record};
 use basalt_engine::request::{ListAfter, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{self, StreamExt};
@@ -24,7 +25,7 @@ use crate::object::store::Store;
 use crate::object::upload::{State, Upload, object_key, upload_key};
 use crate::object::version::{archives_of, may_have_archives};
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Those of `keys`, which ascend in one keyspace, that may go.
     pub(super) async fn without_kept(&self, set: SetIndex, keys: Vec<Spent>) -> Vec<Spent> {
         let groups = keys.chunk_by(|one, next| match one.key.space() {

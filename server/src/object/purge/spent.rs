@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 
 use basalt_engine::generation::is_turning;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Reply, Request, ScanEntry};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -51,7 +52,7 @@ pub(super) fn end_of(pages: &[(DriveIndex, Scanned)]) -> Option<Key> {
     ends.map(|last| &last.key).min().cloned()
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// The next keys behind `after` in its keyspace.
     pub(super) async fn spent_page(
         &self,

@@ -7,8 +7,9 @@
 use std::collections::BTreeSet;
 
 use basalt_engine::generation::{self, is_turning, steady, turned};
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Request, SetMap};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Epoch, Key, Keyspace, OperationId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::proposer::{Ended, Proposal, Value};
@@ -21,7 +22,7 @@ use crate::object::key::asking::Waiter;
 use crate::object::key::head::certificate_of;
 use crate::object::store::Store;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// A whole turn, if the set's map is still that of `epoch`.
     pub(super) async fn turn(&self, set: SetIndex, epoch: Epoch) -> Result<()> {
         if !is_turning(self.generation(set)) {

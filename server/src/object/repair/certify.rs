@@ -2,9 +2,10 @@
 //! supersedes may be freed.
 
 use basalt_engine::generation::is_end;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Layout, PayloadForm, Record};
 use basalt_engine::request::{Certificate, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -12,7 +13,7 @@ use basalt_net::mailbox::Mailbox;
 use crate::object::error::{Error, Result};
 use crate::object::store::Store;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Spreads a certificate; with `settled`, every drive has everything that its record names.
     pub(in crate::object) async fn certify(
         &self,

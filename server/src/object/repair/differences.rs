@@ -11,8 +11,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Digest, RangeHash, Reply, Request, ScanEntry};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use futures_util::stream::{self, StreamExt};
@@ -63,9 +64,9 @@ impl Differences {
     }
 
     /// Looks at the next range. Answers the keys of it that are held differently; `None` at the end.
-    pub(in crate::object) async fn next<M: Mailbox, R: Runtime>(
+    pub(in crate::object) async fn next(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
     ) -> Result<Option<BTreeMap<Key, Told>>> {
         while !self.is_over {
             if !self.is_dense {
@@ -111,10 +112,7 @@ impl Differences {
         !same || (self.newcomer.is_some() && first.is_none_or(|(_, is_settled)| !is_settled))
     }
 
-    async fn hashes<M: Mailbox, R: Runtime>(
-        &self,
-        store: &Store<M, R>,
-    ) -> Result<BTreeMap<DriveIndex, RangeHash>> {
+    async fn hashes(&self, store: &Store) -> Result<BTreeMap<DriveIndex, RangeHash>> {
         let request = || Request::HashRange { after: self.after.clone(), limit: self.limit };
         self.ask(store, request, |reply| match reply {
             Reply::RangeHash(hash) => Some(hash),
@@ -125,10 +123,7 @@ impl Differences {
 
     /// What drives tell of the keys of the range, and the last key of which all do; `None` where there are
     /// no more.
-    async fn keys<M: Mailbox, R: Runtime>(
-        &self,
-        store: &Store<M, R>,
-    ) -> Result<(BTreeMap<Key, Told>, Option<Key>)> {
+    async fn keys(&self, store: &Store) -> Result<(BTreeMap<Key, Told>, Option<Key>)> {
         let request = || Request::Scan { after: self.after.clone(), limit: self.limit };
         let pages = self.ask(store, request, |reply| match reply {
             Reply::Scanned { entries, more } => Some((entries, more)),
@@ -153,9 +148,9 @@ impl Differences {
     }
 
     /// Asks the drives that are compared. R that vote have to answer, and the newcomer.
-    async fn ask<M: Mailbox, R: Runtime, T>(
+    async fn ask<T>(
         &self,
-        store: &Store<M, R>,
+        store: &Store,
         request: impl Fn() -> Request,
         take: impl Fn(Reply) -> Option<T>,
     ) -> Result<BTreeMap<DriveIndex, T>> {
@@ -179,7 +174,7 @@ impl Differences {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Settles the keys after `after` that the drives hold differently although none lists them as unsettled, for about
     /// a minute. Returns how many there were, and the key after which to continue; `None` at the end.
     pub(crate) async fn compare_for_a_while(

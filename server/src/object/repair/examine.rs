@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::checksum::RUN_BLOCKS;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Layout;
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -55,7 +56,7 @@ pub struct Care {
     pub mends: bool,
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     pub async fn examine(
         &self,
         bucket: &str,

@@ -26,9 +26,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::Error as DriveError;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{Reply, Request};
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Epoch, Key, OperationId, SetIndex, Slot};
 use basalt_net::loss::{self, Census, Judgement, Newest, Suspicion, found_record, lost_record};
@@ -93,7 +94,7 @@ impl Missed {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Finds out whether the newest record of the key is lost, and does what follows from it. Answers whether
     /// another record is the newest one now, or this one is decided.
     pub(in crate::object) async fn consider_loss(&self, set: SetIndex, key: &Key) -> Result<bool> {

@@ -8,8 +8,9 @@
 
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::request::{Member, Reply, Request, SetMap};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     Ballot, DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SET_DRIVES_MAX, SetIndex,
@@ -40,7 +41,7 @@ pub struct Muster {
     pub majority_without: usize,
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Polls all drives of a set for whether they are online and voting.
     pub async fn muster(&self, set: SetIndex) -> Muster {
         let drives = DriveSet::all(self.drive_count(set)).iter();

@@ -11,9 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::drive::{KeyRange, Peers};
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Record;
 use basalt_engine::request::{DriveStatus, Member, Reply, Request, SetMap};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveId, DriveIndex, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_engine::{Error as DriveError, Result as DriveResult};
@@ -30,8 +31,8 @@ const PAGE: u32 = 512;
 const TOO_FEW: DriveError =
     DriveError::Unavailable { reason: "too few other drives of its set can read the lost keys" };
 
-pub struct OtherDrives<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub struct OtherDrives {
+    store: Store,
     set: SetIndex,
     position: DriveIndex,
     /// The voting drives that are asked for keys. After [`Self::install`], only those that have `map`.
@@ -41,9 +42,9 @@ pub struct OtherDrives<M: Mailbox, R: Runtime> {
     may_give_up_vote: bool,
 }
 
-impl<M: Mailbox, R: Runtime> OtherDrives<M, R> {
+impl OtherDrives {
     /// All drives of `set` but the one at `position`.
-    pub fn of(store: &Store<M, R>, set: SetIndex, position: DriveIndex) -> Self {
+    pub fn of(store: &Store, set: SetIndex, position: DriveIndex) -> Self {
         let sources = store.voting_drives(set) - DriveSet::one(position);
         let (store, closed) = (store.clone(), BTreeSet::new());
         Self { store, set, position, sources, map: None, closed, may_give_up_vote: false }
@@ -183,7 +184,7 @@ impl<M: Mailbox, R: Runtime> OtherDrives<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Peers for OtherDrives<M, R> {
+impl Peers for OtherDrives {
     fn map(&self) -> Option<SetMap> {
         self.map.clone()
     }

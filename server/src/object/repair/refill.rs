@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use basalt_engine::generation::has_expired;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Layout, Record};
 use basalt_engine::request::{Certificate, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -58,7 +59,7 @@ enum Handed {
     Not(Key),
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Scans every key known to R voting drives. Keys that are not settled on all of those and the
     /// learner are healed on every responding drive.
     ///

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -45,7 +46,7 @@ impl Schedule {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     pub async fn comparison_schedule(&self, set: SetIndex) -> Result<Schedule> {
         let read = self.read_key(set, &Schedule::key()).await?;
         Ok(read.live().map(|record| Schedule::decode(record.metadata())).unwrap_or_default())

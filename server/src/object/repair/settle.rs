@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use basalt_engine::generation::has_expired;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
 use basalt_engine::request::{Certificate, Digest, Orphan, Refusal, Reply, Request, SmallShard};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -76,7 +77,7 @@ struct Missing {
     shards: BTreeMap<usize, Vec<(DriveIndex, usize)>>,
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Settles one key as far as the responding drives allow. Works in any key scope.
     pub async fn settle_key(&self, set: SetIndex, key: &Key) -> Result<Settled> {
         let store = self.for_records();
@@ -434,7 +435,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Whether anything decided needs the payload: the head of the key under which it was staged, with
     /// what its manifest lists; for what was staged in an upload also the upload itself, while it is
     /// there, and the object that it made. Heads come before archives: versions go that way.

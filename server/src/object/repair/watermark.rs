@@ -12,9 +12,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Etag, Fields, Kind, PayloadForm, Record};
 use basalt_engine::request::{Certificate, Digest, Refusal, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{
     DriveIndex, Epoch, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot, VersionId,
@@ -121,7 +122,7 @@ impl Divergence {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Compares the watermark of the drive at `position` with the copies on `others`.
     pub(crate) async fn compare_watermark(
         &self,

@@ -6,8 +6,9 @@
 //! deletion was requested, not that it happened. A site that may have sent a version to another
 //! site also sends it the deletion, whatever its origin.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Annex, Fields, Kind, Pending, Record};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -64,7 +65,7 @@ fn chore_key(bucket: Incarnation, name: &str) -> Key {
     Key::new(Keyspace::System, bucket, name.as_bytes())
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// `None` ends it.
     async fn write_chore(
         &self,
@@ -142,7 +143,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let Some(name) = VersionName::parse(&removal.name) else { return Ok(false) };
         let key = Bytes::from(removal.key.clone());
         let object = Key::new(Keyspace::Objects, bucket.incarnation, &key);
-        let find = async |home: Home<M, R>| {
+        let find = async |home: Home| {
             let read = home.read_key(home.place.set, &object).await?;
             home.version_named(home.place.set, &object, &read, name, false).await
         };

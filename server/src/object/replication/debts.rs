@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Fields, Kind, Record};
 use basalt_engine::request::{ListAfter, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, OperationId, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
@@ -117,7 +118,7 @@ fn end_of_stretch(key: &Key) -> Key {
 
 impl Sweep {
     /// The next page of each bucket.
-    pub async fn turn<M: Mailbox, R: Runtime>(&mut self, store: &Store<M, R>) -> Vec<Owing> {
+    pub async fn turn(&mut self, store: &Store) -> Vec<Owing> {
         let (mut found, former) = (Vec::new(), std::mem::take(&mut self.places));
         for set in store.sets() {
             let mut after = None;
@@ -149,7 +150,7 @@ impl Sweep {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// The next keys that any drive that answers has pending, and whether there are more.
     async fn pending(&self, set: SetIndex, after: Option<Key>) -> (BTreeMap<Key, Slot>, bool) {
         let (keys, has_more, _) = self.pending_of_drives(set, after).await;
@@ -207,7 +208,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// A key's pending versions, oldest first. They may include a version that was just deleted.
     pub async fn debts(&self, bucket: &Bucket, key: &Bytes) -> Result<Vec<Debt>> {
         let object = Key::new(Keyspace::Objects, bucket.incarnation, key);
-        let find = async |home: Home<M, R>| home.debts_at_home(&object).await;
+        let find = async |home: Home| home.debts_at_home(&object).await;
         self.at_home_to_write(&bucket.name, key, find).await
     }
 
@@ -253,7 +254,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             tab.write(fields);
             Ok(())
         };
-        let write = async |home: Home<M, R>| {
+        let write = async |home: Home| {
             home.describe_any_anew(&object, (true, true), Some(name), change).await
         };
         match self.at_home_to_write(&bucket.name, key, write).await {
@@ -263,7 +264,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Home<M, R> {
+impl Home {
     /// The archives of `key` among which all pending ones are, and the last of those if it is known.
     async fn archives_with_debts(&self, key: &Key, head: Slot) -> (Range, Option<Key>) {
         let (set, prefix) = (self.place.set, archives_of(key));

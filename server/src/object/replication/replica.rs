@@ -4,11 +4,12 @@
 //! replication. A duplicate is stored once. Deletions and changes of retention or legal hold follow
 //! the rules for a caller that cannot bypass retention.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{
     Annex, Fields, GivenId, Kind, Lineage, Protection, Record, Retention, RetentionMode,
 };
 use basalt_engine::request::Certificate;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -72,7 +73,7 @@ impl Amendment {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// As [`Self::put_annexed`]. Returns `None` if the replica exists; the body may then be unread.
     pub async fn put_replica(
         &self,
@@ -128,7 +129,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let (found, name) = (self.bucket(bucket).await?, name_of(original.id)?);
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let versioning = found.versioning_of(key);
-        let mark = async |home: Home<M, R>| {
+        let mark = async |home: Home| {
             let operation = OperationId(self.runtime().random_u128());
             let mut fields = blank(Kind::Marker, operation, 0).fields();
             original.stamp(&mut fields);
@@ -177,7 +178,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
                 amendment.protection(fields.annex.protection, self.runtime().wall().0);
             Ok(())
         };
-        let amend = async |home: Home<M, R>| {
+        let amend = async |home: Home| {
             home.describe_anew(&object, true, Some(name), change).await?;
             home.fence_removals(home.place.set, &object, name).await
         };
@@ -188,12 +189,11 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     /// becomes current.
     pub async fn make_latest_current(&self, bucket: &str, key: &Bytes) -> Result<()> {
         let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
-        self.at_home_to_write(bucket, key, async |home: Home<M, R>| home.reorder(&object).await)
-            .await
+        self.at_home_to_write(bucket, key, async |home: Home| home.reorder(&object).await).await
     }
 }
 
-impl<M: Mailbox, R: Runtime> Home<M, R> {
+impl Home {
     /// As [`Store::make_latest_current`].
     pub(in crate::object) async fn reorder(&self, key: &Key) -> Result<()> {
         for _ in 0..RACES_MAX {

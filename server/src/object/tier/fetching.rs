@@ -1,6 +1,7 @@
 //! Reads tiered data, fetching and verifying only the encrypted chunks needed from each tier chunk.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
 
@@ -32,9 +33,9 @@ impl Fetching {
     }
 
     /// The next bytes; `None` at the end.
-    pub(in crate::object) async fn next<M: Mailbox, R: Runtime>(
+    pub(in crate::object) async fn next(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
         turn: &Turn,
     ) -> Result<Option<Bytes>> {
         let (stub, parcel_bytes) = (&self.stub, self.stub.parcel_bytes());
@@ -67,7 +68,7 @@ fn altered(stub: &Stub) -> Error {
     Error::Tier { tier: stub.tier.clone(), reason }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// `None` where there was one payload.
     pub(in crate::object) async fn manifest_on_tier(
         &self,

@@ -4,7 +4,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::Trip;
@@ -43,11 +44,7 @@ impl Outages {
     }
 
     /// Whether `error` comes from a tier that works otherwise.
-    pub(in crate::object) async fn is_of_one_item<M: Mailbox, R: Runtime>(
-        &self,
-        store: &Store<M, R>,
-        error: &Error,
-    ) -> bool {
+    pub(in crate::object) async fn is_of_one_item(&self, store: &Store, error: &Error) -> bool {
         let Error::Tier { tier, .. } = error else { return false };
         let may_work = self.with(tier, |seen| {
             seen.failures_in_a_row += 1;

@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::join_all;
@@ -37,8 +38,8 @@ pub struct TierUsage {
     pub objects: u64,
 }
 
-pub struct Sweep<M: Mailbox, R: Runtime> {
-    store: Store<M, R>,
+pub struct Sweep {
+    store: Store,
     receipts: Values,
     usage: BTreeMap<String, TierUsage>,
     outages: Outages,
@@ -55,20 +56,20 @@ enum Need {
     None,
 }
 
-impl<M: Mailbox, R: Runtime> Sweep<M, R> {
+impl Sweep {
     /// Starts a sweep. Returns `None` if there is nothing to sweep or recount.
-    pub async fn begin(store: &Store<M, R>) -> Result<Option<Self>> {
+    pub async fn begin(store: &Store) -> Result<Option<Self>> {
         let has_receipts = Self::of_all(store).receipts.next(store).await?.is_some();
         let is_due = has_receipts || !store.tier_usage().await?.is_empty();
         Ok(is_due.then(|| Self::of_all(store)))
     }
 
-    fn of_all(store: &Store<M, R>) -> Self {
+    fn of_all(store: &Store) -> Self {
         let sweep = Self::of(store, receipt::FOLDER);
         Self { receipts: sweep.receipts.setting_aside(&SetAside::new(JOB)), ..sweep }
     }
 
-    fn of(store: &Store<M, R>, folder: &str) -> Self {
+    fn of(store: &Store, folder: &str) -> Self {
         let (usage, outages) = Default::default();
         Self { store: store.clone(), receipts: store.each_value(folder), usage, outages }
     }
@@ -142,7 +143,7 @@ impl<M: Mailbox, R: Runtime> Sweep<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// The usage of each non-empty tier by name, as of the last sweep.
     pub async fn tier_usage(&self) -> Result<BTreeMap<String, TierUsage>> {
         let counted = self.value(USAGE).await?;
@@ -191,8 +192,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     async fn end_transition(&self, receipt: &Receipt) -> Result<()> {
         let Receipt { stub, incarnation, bucket, version, key } = receipt;
         let stored = Key::new(Keyspace::Objects, *incarnation, key);
-        let end =
-            async |home: Home<M, R>| home.describe_from(&stored, *version, stub.id, |_| {}).await;
+        let end = async |home: Home| home.describe_from(&stored, *version, stub.id, |_| {}).await;
         match self.at_home_to_write(bucket, key, end).await {
             Err(Error::PreconditionFailed | Error::NoSuchVersion) => Ok(()),
             ended => ended,

@@ -52,7 +52,7 @@ impl InMemory {
 }
 
 struct Tested {
-    store: Store<TestMailbox, SimRuntime>,
+    store: Store,
     tier: Rc<InMemory>,
 }
 
@@ -166,7 +166,7 @@ impl Tested {
         Box::pin(settle_all(&upkeep)).await;
         Box::pin(upkeep.release_relocated(set, DriveSet::all(4), None)).await.unwrap();
         Box::pin(free_orphans(&upkeep)).await;
-        self.store.mailbox().drives.iter().map(|drive| drive.payload_count()).sum()
+        self.store.test_mailbox().drives.iter().map(|drive| drive.payload_count()).sum()
     }
 }
 
@@ -286,7 +286,7 @@ fn no_parcel_goes_while_its_key_cannot_be_read() {
         tested.put(&bytes(100), 0).await;
         tested.leave(&tested.head(None).await).await.unwrap();
         let mut sweep = Sweep::begin(&tested.store).await.unwrap().expect("there is a receipt");
-        tested.store.mailbox().off.replace((0..3).map(DriveIndex).collect());
+        tested.store.test_mailbox().off.replace((0..3).map(DriveIndex).collect());
         assert!(Box::pin(sweep.step()).await.is_err());
         assert_eq!(tested.parcels(), 1);
     });
@@ -309,7 +309,7 @@ fn whatever_races_with_a_transition_every_version_is_whole_and_no_parcel_is_left
             let pause = async || {
                 store
                     .runtime()
-                    .sleep(store.runtime().delay(Duration::ZERO..Duration::from_millis(60)))
+                    .sleep(store.sim_runtime().delay(Duration::ZERO..Duration::from_millis(60)))
                     .await
             };
             let leave = async || {

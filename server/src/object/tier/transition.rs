@@ -2,8 +2,9 @@
 //! one, then decide the record with the stub. A transition can stop at any point, and several can
 //! run concurrently.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Fields, Layout, PayloadForm};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace};
 use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
@@ -30,7 +31,7 @@ const PARCEL_PACKAGES: u16 = 128;
 /// Times that a receipt is written again because another write came in between.
 const RACES_MAX: usize = 16;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Fails as a condition does where the version has another record by now. `is_wanted` is asked before the drives
     /// let go of anything.
     pub(in crate::object) async fn transition(
@@ -82,7 +83,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         let stub = self.leave_receipt(&receipt).await?;
 
         let stored = Key::new(Keyspace::Objects, incarnation, key);
-        let leave = async |home: Home<M, R>| {
+        let leave = async |home: Home| {
             home.require_upgraded(home.place.set, "a transition").await?;
             home.describe_from(&stored, *version, *operation, |fields: &mut Fields| {
                 (fields.form, fields.payloads) = (PayloadForm::None, Vec::new());
@@ -145,15 +146,15 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 }
 
 /// Builds a stub's tier chunks and uploads each when it is full.
-struct Parcels<'a, M: Mailbox, R: Runtime> {
-    store: &'a Store<M, R>,
+struct Parcels<'a> {
+    store: &'a Store,
     stub: &'a Stub,
     packing: Packing,
     number: u64,
     parcel: Option<(BytesMut, Md5, Permit)>,
 }
 
-impl<M: Mailbox, R: Runtime> Parcels<'_, M, R> {
+impl Parcels<'_> {
     async fn add(&mut self, mut bytes: Bytes) -> Result<()> {
         let (store, stub, cipher) = (self.store, self.stub, self.stub.cipher());
         while !bytes.is_empty() {

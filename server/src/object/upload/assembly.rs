@@ -3,10 +3,11 @@
 //! Invariant: payloads are not moved. The record (or its manifest) names those of the parts, whose keys then get records
 //! that say "relocated", which release without freeing.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{
     Annex, Fields, Kind, Layout, PAYLOADS_INLINE_MAX, PayloadForm, Record,
 };
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{OperationId, VersionId};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -33,7 +34,7 @@ pub(super) enum Outcome<'a> {
     Whole { md5: [u8; 16], checksums: &'a Bytes },
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// The records of the parts that a completion names, checked against what it says of them.
     pub(super) async fn chosen_parts(
         &self,

@@ -4,9 +4,10 @@
 //! Invariant: any caller that finds an upload in that state can finish it, and a repeated
 //! completion gets the same response.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Fields, Record};
 use basalt_engine::request::Certificate;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{OperationId, Slot, VersionId};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -28,7 +29,7 @@ use crate::object::version::{is_null, must_be_kept};
 /// Races against other writers of the object, or of the upload, that are lost before it is given up for now.
 pub(super) const RACES_MAX: usize = 64;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Completes an upload and checks `claims` against the result. After a race with another
     /// completion or an abort, it returns the upload's actual outcome.
     pub async fn complete_upload(

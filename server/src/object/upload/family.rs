@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use basalt_engine::checksum::crc64;
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Layout, PayloadForm};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -49,7 +50,7 @@ impl Ending {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Another record is about to follow `head`.
     pub(in crate::object) fn note_ending(&self, head: Option<&Head>) {
         let Some((_, record)) = head.filter(|head| head.1.form() == PayloadForm::Manifest) else {

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Annex, Etag, Fields, Kind, Layout, PayloadForm, Record};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, OperationId, PayloadId, VersionId};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -39,7 +40,7 @@ impl Upload {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Returns the upload id (text for clients).
     pub async fn create_upload(&self, bucket: &str, key: &Bytes, new: NewUpload) -> Result<String> {
         Ok(self.begin_upload(bucket, key, new).await?.0)

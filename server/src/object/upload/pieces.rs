@@ -10,8 +10,9 @@
 //! to the end, so a started body never waits for more of it. A body may wait for write admission
 //! while it holds this reservation, but never the reverse.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Annex, Protection};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::unfinished::Unfinished;
 use basalt_net::mailbox::Mailbox;
 use bytes::{Bytes, BytesMut};
@@ -27,7 +28,7 @@ use crate::object::store::Store;
 /// What a body of unknown length holds in memory.
 pub const PIECE_BYTES: usize = 8 << 20;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// As [`Self::put`], of a body that may have up to `put.size` bytes.
     pub async fn put_in_pieces(
         &self,
@@ -218,7 +219,7 @@ mod tests {
         }
     }
 
-    async fn read(store: &Store<TestMailbox, impl Runtime>) -> Vec<u8> {
+    async fn read(store: &Store) -> Vec<u8> {
         let whole = |info: &ObjectInfo| Some(Span { start: 0, end: info.size });
         let found = store.get("bucket", &Bytes::from("key"), None, whole).await;
         let mut body = found.expect("it is there").1.expect("all of it");

@@ -9,9 +9,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::{Orphan, Reply, Request};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{DriveIndex, Key, Keyspace, PayloadId, SetIndex};
 use basalt_net::mailbox::Mailbox;
@@ -45,7 +46,7 @@ pub struct Released {
 /// Relocated payloads and the drives that hold shards of them.
 type Holders = BTreeMap<PayloadId, Vec<DriveIndex>>;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Frees the unreferenced payloads in one page of relocated payloads on `drives`, starting
     /// after `after`.
     pub async fn release_relocated(

@@ -4,9 +4,10 @@
 //! their keys must not affect grouping. An upload that is being completed is listed until its
 //! object exists. Completed uploads are skipped until they are swept.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Record;
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use crate::object::metadata::decode_checksums;
 use crate::object::set_aside::SetAside;
 use crate::object::store::Store;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Uploads in the order of their keys, those to one key in the order in which they began.
     pub async fn list_uploads(&self, list: ListUploads) -> Result<UploadListing> {
         self.list_uploads_for(list, None).await
@@ -117,7 +118,7 @@ impl Uploads {
         Self { range: Range::from(set, prefix, after).setting_aside(aside), next: None }
     }
 
-    async fn fill<M: Mailbox, R: Runtime>(&mut self, store: &Store<M, R>) -> Result<()> {
+    async fn fill(&mut self, store: &Store) -> Result<()> {
         while self.next.is_none() {
             let Some((key, record)) = self.range.next(store).await? else { return Ok(()) };
             self.next = listed_upload(&key, &record).map(|upload| (key, upload));

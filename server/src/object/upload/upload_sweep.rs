@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Record;
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Incarnation, Key, Keyspace, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 
@@ -37,7 +38,7 @@ impl Swept {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Sweeps the uploads of one set that have been idle for longer than `age`.
     pub async fn sweep_uploads(&self, set: SetIndex, age: Duration) -> Result<Swept> {
         self.assignment().await?;
@@ -63,8 +64,8 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
 }
 
 /// The sweep of one incarnation's uploads on one set.
-struct Sweep<'a, M: Mailbox, R: Runtime> {
-    store: &'a Store<M, R>,
+struct Sweep<'a> {
+    store: &'a Store,
     set: SetIndex,
     bucket: Option<&'a str>,
     incarnation: Incarnation,
@@ -72,7 +73,7 @@ struct Sweep<'a, M: Mailbox, R: Runtime> {
     aside: &'a SetAside,
 }
 
-impl<M: Mailbox, R: Runtime> Sweep<'_, M, R> {
+impl Sweep<'_> {
     async fn registers(&self, swept: &mut Swept) -> Result<()> {
         let prefix = Key::new(Keyspace::Uploads, self.incarnation, b"");
         let mut range = Range::all(self.set, prefix).setting_aside(Some(self.aside));

@@ -3,9 +3,10 @@
 //!
 //! Invariant: each update is applied to the record that it directly follows, so no update is lost.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Fields, Kind, Layout, Record};
 use basalt_engine::request::SmallShard;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::subset::DriveSet;
 use basalt_engine::units::{Key, OperationId};
 use basalt_net::mailbox::Mailbox;
@@ -22,7 +23,7 @@ use crate::object::payload::layout;
 /// Times that a change begins anew because another write came in between.
 pub(super) const ATTEMPTS: u32 = 64;
 
-impl<M: Mailbox, R: Runtime> Home<M, R> {
+impl Home {
     /// Changes what is said of the key's object, or of that version of it, whose name it answers where versions
     /// are kept.
     pub(in crate::object) async fn describe_anew(

@@ -4,11 +4,12 @@
 //! Invariants: a write protects only a version with an id, and a null version is protected only in a bucket with object
 //! lock. A version whose protection was acknowledged is neither removed nor replaced while that lasts.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{
     Annex, Fields, GivenId, Kind, Lineage, Pending, Protection, Record, RetentionMode,
     WRAPPED_KEY_BYTES_MAX,
 };
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -71,7 +72,7 @@ fn check_change(from: Protection, to: Protection, may_govern: bool, now_ms: u64)
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// Fails unless the set may have a version with that annex which is written under that versioning.
     pub(in crate::object) async fn admit_annex(
         &self,
@@ -140,7 +141,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
         }
         let object = Key::new(Keyspace::Objects, found.incarnation, key);
         let rules = self.replication_of(&found, key).await?;
-        let protect = async |home: Home<M, R>| {
+        let protect = async |home: Home| {
             home.require_upgraded(home.place.set, "retention or legal hold").await?;
             if name == VersionName::Null {
                 Box::pin(home.fence_null_writers(&object)).await?;
@@ -174,8 +175,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
             fields.annex.pending = fields.annex.pending.without(done);
             Ok(())
         };
-        let end =
-            async |home: Home<M, R>| home.describe_anew(&object, true, Some(name), change).await;
+        let end = async |home: Home| home.describe_anew(&object, true, Some(name), change).await;
         self.at_home_to_write(bucket, key, end).await.map(drop)
     }
 
@@ -241,7 +241,7 @@ impl<M: Mailbox, R: Runtime> Store<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Home<M, R> {
+impl Home {
     /// Decides a slot of a key in a locked bucket. Every writer that read the bucket before it was locked then loses its
     /// slot, and learns of the lock by [`Store::versioning_after`]. If the null version is the head, protecting it takes that slot.
     async fn fence_null_writers(&self, key: &Key) -> Result<()> {

@@ -11,8 +11,9 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Kind, Lineage, PayloadForm, Record};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
@@ -91,7 +92,7 @@ pub(in crate::object) fn keeps_versions(versioning: Versioning, head: Option<&He
     versioning != Versioning::Unset || head.is_some_and(|(_, record)| record.lineage().is_some())
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// The key's current version: its head, or the one that the head names. It may be a delete marker.
     pub(in crate::object) async fn current_version(
         &self,

@@ -12,7 +12,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::checksum::crc64;
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::units::{Key, PayloadId, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
@@ -117,7 +118,7 @@ impl VersionCache {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     /// All versions of `key` that are older than its `head`. Only the archives that have come since the last call are listed.
     /// `None` for a key with too few or too many versions to be cached.
     pub(in crate::object) async fn cached_archives(

@@ -10,9 +10,10 @@
 
 use std::collections::VecDeque;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Kind, Record};
 use basalt_engine::request::ListAfter;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex, Slot};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::reader::Head;
@@ -30,7 +31,7 @@ use crate::object::list::{Found, Range, listed_object};
 use crate::object::set_aside::{SetAside, or_aside};
 use crate::object::store::Store;
 
-impl<M: Mailbox, R: Runtime> Store<M, R> {
+impl Store {
     pub async fn list_versions(&self, list: ListVersions) -> Result<VersionListing> {
         self.list_versions_for(list, None).await
     }
@@ -225,8 +226,8 @@ impl Walk {
         }
     }
 
-    async fn begin<M: Mailbox, R: Runtime>(
-        store: &Store<M, R>,
+    async fn begin(
+        store: &Store,
         set: SetIndex,
         incarnation: Incarnation,
         list: &ListVersions,
@@ -254,8 +255,8 @@ impl Walk {
     }
 
     /// The versions of one key that `set` has a seal of, where its log goes on.
-    async fn of_key<M: Mailbox, R: Runtime>(
-        store: &Store<M, R>,
+    async fn of_key(
+        store: &Store,
         set: SetIndex,
         key: Key,
         page_keys: u32,
@@ -279,12 +280,7 @@ impl Walk {
     /// Begins behind a version of `key`. It may be gone by now, with its key: who deletes what is listed
     /// goes on like that. Where the null version is gone, or one with a foreign id, nobody can tell what stood behind it, so all
     /// of the key is told.
-    async fn go_on_within<M: Mailbox, R: Runtime>(
-        &mut self,
-        store: &Store<M, R>,
-        key: Key,
-        version: VersionName,
-    ) -> Result<()> {
+    async fn go_on_within(&mut self, store: &Store, key: Key, version: VersionName) -> Result<()> {
         let read = store.read_key(self.set, &key).await?;
         let Some(head) = read.head().filter(|(_, record)| is_entry(record)) else { return Ok(()) };
         let null = match head.1.lineage() {
@@ -336,7 +332,7 @@ impl Walk {
     }
 
     /// Goes on until there is an entry, or nothing more.
-    async fn fill<M: Mailbox, R: Runtime>(&mut self, store: &Store<M, R>) -> Result<()> {
+    async fn fill(&mut self, store: &Store) -> Result<()> {
         while self.ready.is_empty() {
             if self.open.is_some() {
                 self.take_archive(store).await?;
@@ -361,7 +357,7 @@ impl Walk {
     }
 
     /// The next page of heads; then the archives of its keys are to be read.
-    async fn take_batch<M: Mailbox, R: Runtime>(&mut self, store: &Store<M, R>) -> Result<bool> {
+    async fn take_batch(&mut self, store: &Store) -> Result<bool> {
         self.batch = self.heads.next_page(store).await?;
         let Some(last) = self.batch.back() else { return Ok(false) };
         let passed = match last {
@@ -389,9 +385,9 @@ impl Walk {
         Ok(true)
     }
 
-    async fn open_key<M: Mailbox, R: Runtime>(
+    async fn open_key(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
         key: Key,
         head: &Head,
         below: Option<Slot>,
@@ -425,7 +421,7 @@ impl Walk {
     }
 
     /// Takes the next archive of the open key, or closes it.
-    async fn take_archive<M: Mailbox, R: Runtime>(&mut self, store: &Store<M, R>) -> Result<()> {
+    async fn take_archive(&mut self, store: &Store) -> Result<()> {
         let open = self.open.as_mut().expect("a key is open");
         let next = match &mut self.archives {
             Some(archives) => archives.next_of(store, &open.key, open.below.generation).await?,
@@ -474,9 +470,9 @@ impl OpenKey {
 
 impl Archives {
     /// The next archive if it is of `object`; those of keys before it, and of other generations, say nothing.
-    async fn next_of<M: Mailbox, R: Runtime>(
+    async fn next_of(
         &mut self,
-        store: &Store<M, R>,
+        store: &Store,
         object: &Key,
         generation: u32,
     ) -> Result<Option<(Which, Slot, Record)>> {

@@ -1,6 +1,7 @@
 //! Reports the caller's permissions, which consoles read before they show a page.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde_json::{Value, json};
 
@@ -15,7 +16,7 @@ use crate::s3::auth::Asker;
 use crate::s3::error::Failure;
 use crate::s3::{Server, iso};
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Returns the caller's name and policy, and the deployment's layout if the caller may see it.
     pub(super) async fn account(
         &self,

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_channel::oneshot;
@@ -28,14 +29,14 @@ const BODY_BYTES_MAX: usize = 262_272;
 const ARCHIVE_BYTES_MAX: usize = 32 << 20;
 
 /// The body of a request, still to be read.
-pub(super) struct Sent<'a, B, R: Runtime> {
+pub(super) struct Sent<'a, B> {
     pub(super) headers: &'a HeaderMap,
     pub(super) payload: Payload,
     pub(super) body: &'a mut B,
-    pub(super) watch: &'a Watch<R>,
+    pub(super) watch: &'a Watch,
 }
 
-impl<B: Body<Data = Bytes> + Unpin, R: Runtime> Sent<'_, B, R> {
+impl<B: Body<Data = Bytes> + Unpin> Sent<'_, B> {
     async fn read(self, bytes_max: usize) -> Result<Bytes, Failure> {
         let expected = Expected::new(self.payload, self.headers, Checksums::BODY)?;
         let long = || {
@@ -46,12 +47,12 @@ impl<B: Body<Data = Bytes> + Unpin, R: Runtime> Sent<'_, B, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Reads the request body and, if it is encrypted, decrypts it with the caller's `secret`.
     pub(super) async fn carried<B: Body<Data = Bytes> + Unpin>(
         &self,
         form: Form,
-        sent: Sent<'_, B, R>,
+        sent: Sent<'_, B>,
         secret: &Secret,
     ) -> Result<Vec<u8>, Failure> {
         match form {
@@ -88,7 +89,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         form: Form,
         document: Vec<u8>,
         secret: &Secret,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         Ok(match form {
             Form::Nothing => answer::empty(StatusCode::OK),
             Form::Plain => answer::json(document),

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::HeaderMap;
 
@@ -38,13 +39,13 @@ const KEPT: [(Document, &str); 5] = [
     (Document::PublicAccess, Configuration::PublicAccess.setting()),
 ];
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Exports or imports the configuration of the `named` bucket, or of all buckets.
     pub(super) async fn move_settings(
         &self,
         (call, named, body): (Call, Option<String>, &[u8]),
         secret: &Secret,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let told = match call {
             Call::Export => self.export_settings(named).await?,
             Call::Import => {

@@ -1,6 +1,7 @@
 //! Handles admin API calls for users, groups, policies and service accounts.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::StatusCode;
 
@@ -13,14 +14,14 @@ use crate::s3::answer::Answer;
 use crate::s3::error::Failure;
 use crate::s3::target::Query;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Runs an IAM call. `secret` is the secret key of the authorized caller.
     pub(super) async fn manage(
         &self,
         (call, query, body): (Call, &Query, Vec<u8>),
         (asking, secret): (&Asking<'_>, &Secret),
         now_ms: u64,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let parameters = &parameters(query);
         let (runtime, identities, gate) =
             (&self.inner.runtime, &self.inner.identities, &self.inner.gate);

@@ -4,7 +4,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::wire::message::Told;
 use bytes::Bytes;
@@ -27,8 +28,8 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const LOOKS_IN_SILENCE: usize = 4;
 const BLANK: &str = " ";
 
-struct Onlooker<M: Mailbox, R: Runtime> {
-    server: Server<M, R>,
+struct Onlooker {
+    server: Server,
     signed: Signed,
     /// What it has to be allowed.
     action: Action,
@@ -37,8 +38,8 @@ struct Onlooker<M: Mailbox, R: Runtime> {
     seen: Vec<u64>,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
-    pub(super) async fn show(&self, view: View, signed: Signed, action: Action) -> Answer<M, R> {
+impl Server {
+    pub(super) async fn show(&self, view: View, signed: Signed, action: Action) -> Answer {
         let told = (self.inner.look)(view.topic, Vec::new()).await;
         let begin = BLANK.to_owned() + &view.begin(&told);
         let onlooker =
@@ -55,7 +56,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
 
     /// Streams the requested number of background scan reports, or indefinitely if no number is
     /// given.
-    pub(super) fn tell_of_scanning(&self, signed: Signed) -> Answer<M, R> {
+    pub(super) fn tell_of_scanning(&self, signed: Signed) -> Answer {
         let (parameters, signed) = (parameters(&signed.target.query), Rc::new(signed));
         let times = parameters.one("n").parse::<u64>().ok().filter(|times| *times > 0);
         let interval = nanos(parameters.one("interval")).unwrap_or_default();
@@ -83,7 +84,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Onlooker<M, R> {
+impl Onlooker {
     /// `None` once it may not look any more.
     async fn next(&mut self) -> Option<Bytes> {
         for _ in 0..LOOKS_IN_SILENCE {

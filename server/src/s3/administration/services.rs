@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::{join_all, join3, select};
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ use crate::{events, webhook};
 /// The rest is worth knowing while drives, the directory or webhooks do not answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn info(&self) -> Result<String, Failure> {
         let (info, ldap, webhooks) =
             join3((self.inner.admin)(Question::Info), self.ldap(), self.webhooks()).await;

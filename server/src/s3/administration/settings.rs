@@ -1,6 +1,7 @@
 //! Handles admin API calls for server settings, including identity providers.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::{HeaderName, HeaderValue};
 
@@ -16,13 +17,13 @@ use crate::s3::target::Query;
 /// Tells clients that no restart is needed.
 const APPLIED: HeaderName = HeaderName::from_static("x-minio-config-applied");
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Runs a settings call. Bodies are encrypted with the authorized caller's `secret`.
     pub(super) async fn configure(
         &self,
         (call, query, body): (Call, &Query, &[u8]),
         secret: &Secret,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let parameters = &parameters(query);
         let targets = &self.inner.events.targets;
         let try_out = async |target: &_| targets.try_out(target).await;
@@ -39,7 +40,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         &self,
         (call, body): (providers::Call<'_>, &[u8]),
         secret: &Secret,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let told = call.run(&self.inner.settings, body).await?;
         let mut answer = self.told(call.answers(), told.into(), secret).await?;
         if call.is_change() {

@@ -3,7 +3,8 @@
 //! Invariant: a client cannot keep a revoked permission by prolonging a request body or a streamed
 //! response.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::{HeaderMap, Method};
 
@@ -21,7 +22,7 @@ pub(super) struct Signed {
     pub(super) arrival: Arrival,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Authenticates the request against the current keys and policies. Only the signature's age is
     /// measured at arrival.
     pub(super) async fn administrator(&self, signed: &Signed) -> Result<Administrator, Failure> {

@@ -2,7 +2,8 @@
 //! them. Only HS512, keyed with the named access key's secret, is accepted, whichever algorithm the
 //! token declares.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -21,7 +22,7 @@ use crate::s3::error::Failure;
 /// Longer ones are not looked at, in bytes.
 const TOKEN_BYTES_MAX: usize = 4096;
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Fails unless the request carries the token of a user who may read metrics.
     pub(in crate::s3) async fn check_bearer(
         &self,

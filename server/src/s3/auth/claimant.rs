@@ -1,7 +1,8 @@
 //! Looks up the stored identity for a request's access key. The lookup precedes signature
 //! verification, which needs the secret.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::{Claimant, Head, Kind};
@@ -27,7 +28,7 @@ struct Named<'a> {
     token: Option<&'a str>,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(in crate::s3) async fn claimant(
         &self,
         head: &Head<'_>,

@@ -9,7 +9,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::HeaderMap;
@@ -297,7 +298,7 @@ impl Asker {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Loads the policies that apply to the caller.
     pub(in crate::s3) async fn admit(
         &self,

@@ -6,8 +6,9 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Protection;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::HeaderMap;
 
@@ -54,7 +55,7 @@ impl Forced<'_> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Fails unless a PUT of `key` would be allowed with these tags, and with the storage class and protection in `headers`.
     pub(in crate::s3) async fn check_write(
         &self,

@@ -4,7 +4,8 @@
 
 use std::net::IpAddr;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::HeaderMap;
 use http::request::Parts;
@@ -27,7 +28,7 @@ pub(in crate::s3) struct Arrival {
     pub(in crate::s3) now_ms: u64,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// A request that the console relays carries the [`Arrival`] of the browser's request.
     pub(in crate::s3) fn arrival(&self, head: &Parts, peer: IpAddr) -> Arrival {
         let (proxies, now_ms) = (&self.inner.trusted_proxies, self.inner.runtime.wall().0);

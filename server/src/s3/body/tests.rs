@@ -35,7 +35,8 @@ fn expected(request: TestRequest, checksums: Checksums) -> Result<Expected, Fail
 
 /// Takes the whole body as the object layer does.
 fn take(expected: Expected, frames: &mut Frames) -> Result<(Vec<u8>, Vec<Checksum>), SourceError> {
-    let watch = Watch::new(TestRuntime::default(), Patience::default());
+    let runtime = TestRuntime::default();
+    let watch = Watch::new(runtime.handle(), Patience::default());
     let mut body = RequestBody::new(frames, &watch, expected);
     run(async {
         let mut taken = Vec::new();
@@ -106,7 +107,8 @@ fn a_delegated_hash_is_checked_in_place_of_an_own() {
     for (brought, outcome) in [(signed, Ok(vec![crc64()])), (found, Err(mismatch))] {
         let request = request(&sha256_hex(BODY)).with("content-length", "11");
         let expected = expected(request, Checksums::BODY).expect("valid");
-        let watch = Watch::new(TestRuntime::default(), Patience::default());
+        let runtime = TestRuntime::default();
+        let watch = Watch::new(runtime.handle(), Patience::default());
         let mut frames = Frames::of([BODY]);
         let mut body = RequestBody::new(&mut frames, &watch, expected);
         assert!(body.delegate_sha256());
@@ -240,7 +242,8 @@ fn nothing_passes_without_its_end() {
 
 #[test]
 fn finishing_before_the_end_fails() {
-    let watch = Watch::new(TestRuntime::default(), Patience::default());
+    let runtime = TestRuntime::default();
+    let watch = Watch::new(runtime.handle(), Patience::default());
     let mut frames = Frames::of([BODY]);
     let expected = expected(plain(), Checksums::BODY).expect("valid");
     let mut body = RequestBody::new(&mut frames, &watch, expected);
@@ -253,7 +256,8 @@ fn finishing_before_the_end_fails() {
 fn documents_are_limited() {
     let length = DOCUMENT_BYTES_MAX + 1;
     let announced = plain().with("content-length", &length.to_string());
-    let watch = Watch::new(TestRuntime::default(), Patience::default());
+    let runtime = TestRuntime::default();
+    let watch = Watch::new(runtime.handle(), Patience::default());
     let long = vec![b' '; length];
     for (request, is_read) in [(announced, false), (plain().without("content-length"), true)] {
         let mut frames = Frames::of(long.chunks(100_000));
@@ -269,7 +273,7 @@ fn documents_are_limited() {
 fn a_body_that_stalls_times_out() {
     let runtime = TestRuntime::default();
     let patience = Patience::default();
-    let watch = Watch::new(runtime.clone(), patience);
+    let watch = Watch::new(runtime.handle(), patience);
     watch.request_begins();
     let mut frames = Frames::of([&BODY[..5]]);
     frames.stalled = true;

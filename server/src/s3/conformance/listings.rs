@@ -24,10 +24,10 @@ const KEYS: [&str; 8] = ["a", "b/", "b/1", "b/2/x", "b/2/y", "c!", "c/1", "d"];
 fn a_page_that_is_not_the_last_takes_one_page_of_the_drives() {
     let world = with_keys(&KEYS);
     for form in ["list-type=2", "versions"] {
-        world.store.mailbox().pages.set(0);
+        world.store.test_mailbox().pages.set(0);
         let page = world.ask("GET", &format!("/bucket?max-keys=3&{form}"), &[], b"");
         assert_eq!(page.element("IsTruncated"), "true");
-        assert_eq!(world.store.mailbox().pages.get(), 1, "{form}");
+        assert_eq!(world.store.test_mailbox().pages.get(), 1, "{form}");
     }
 }
 

@@ -20,7 +20,7 @@ impl object::Body for NoBody {
     }
 }
 
-type TestBody = AnswerBody<NoBody, TestRuntime>;
+type TestBody = AnswerBody<NoBody>;
 
 /// Answers each request with its path; `/wait` waits for `gate`, `/body` for the request's body.
 async fn connection(
@@ -30,7 +30,7 @@ async fn connection(
     lacks_room: Rc<Cell<bool>>,
     stop: impl Future<Output = ()>,
 ) {
-    let watch = Rc::new(Watch::new(runtime.clone(), Patience::default()));
+    let watch = Rc::new(Watch::new(runtime.handle(), Patience::default()));
     let service = service_fn(|request: http::Request<Incoming>| {
         let (watch, gate) = (Rc::clone(&watch), Rc::clone(&gate));
         watch.request_begins();
@@ -63,7 +63,7 @@ async fn connection(
         tally: Rc::default(),
         lacks_room: Box::new(move || lacks_room.get()),
     };
-    serve(pipe, &runtime, seen, 1 << 20, service, stop).await;
+    serve(pipe, &runtime.handle(), seen, 1 << 20, service, stop).await;
 }
 
 struct Setting {
@@ -124,13 +124,14 @@ fn pipelined_requests_are_answered_in_their_order() {
 
 #[test]
 fn a_body_that_only_drips_is_answered_and_then_closed() {
-    let watch = Watch::new(TestRuntime::default(), Patience::default());
+    let runtime = TestRuntime::default();
+    let watch = Watch::new(runtime.handle(), Patience::default());
     watch.request_begins();
     let task = &mut Context::from_waker(std::task::Waker::noop());
     let mut seconds = 0;
     // A byte every ten seconds, well within the patience for each.
     while watch.poll_body(task, |_| Poll::<()>::Pending).is_pending() {
-        watch.runtime().pass(10 * SECOND);
+        runtime.pass(10 * SECOND);
         seconds += 10;
         if watch.verdict() == Verdict::BodyTimedOut {
             break;
@@ -141,11 +142,12 @@ fn a_body_that_only_drips_is_answered_and_then_closed() {
     }
     assert!(seconds >= Patience::default().body.as_secs());
     // At the least rate it may take for ever.
-    let watch = Watch::new(TestRuntime::default(), Patience::default());
+    let runtime = TestRuntime::default();
+    let watch = Watch::new(runtime.handle(), Patience::default());
     watch.request_begins();
     for _ in 0..1000 {
         assert!(watch.poll_body(task, |_| Poll::<()>::Pending).is_pending());
-        watch.runtime().pass(10 * SECOND);
+        runtime.pass(10 * SECOND);
         assert_eq!(watch.verdict(), Verdict::Wait);
         assert!(watch.poll_body(task, |_| Poll::Ready(())).is_ready());
         watch.body_progress(10 * 1024);
@@ -154,14 +156,15 @@ fn a_body_that_only_drips_is_answered_and_then_closed() {
 
 #[test]
 fn an_answer_that_is_taken_in_drips_is_cut_off() {
-    let watch = Watch::new(TestRuntime::default(), Patience::default());
+    let runtime = TestRuntime::default();
+    let watch = Watch::new(runtime.handle(), Patience::default());
     watch.request_begins();
     let mut seconds = 0;
     // A byte every ten seconds, well within the patience for each.
     while watch.verdict() == Verdict::Wait {
         assert!(seconds < 120, "still waiting");
         watch.write_waits();
-        watch.runtime().pass(10 * SECOND);
+        runtime.pass(10 * SECOND);
         seconds += 10;
         if watch.verdict() == Verdict::Wait {
             watch.write_progress(1);
@@ -169,11 +172,12 @@ fn an_answer_that_is_taken_in_drips_is_cut_off() {
     }
     assert!(seconds >= Patience::default().write.as_secs());
     // At the least rate it may take for ever.
-    let watch = Watch::new(TestRuntime::default(), Patience::default());
+    let runtime = TestRuntime::default();
+    let watch = Watch::new(runtime.handle(), Patience::default());
     watch.request_begins();
     for _ in 0..1000 {
         watch.write_waits();
-        watch.runtime().pass(10 * SECOND);
+        runtime.pass(10 * SECOND);
         assert_eq!(watch.verdict(), Verdict::Wait);
         watch.write_progress(10 * 1024);
     }

@@ -11,7 +11,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::stream;
@@ -45,8 +46,8 @@ struct Wanted {
     names: Vec<String>,
 }
 
-struct Archive<M: Mailbox, R: Runtime> {
-    visit: Visit<M, R>,
+struct Archive {
+    visit: Visit,
     visitor: Visitor,
     /// The path of the prefix.
     folder: String,
@@ -72,7 +73,7 @@ impl Write for Unsent {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Visit<M, R> {
+impl Visit {
     pub(super) async fn archive(
         self,
         visitor: Visitor,
@@ -112,7 +113,7 @@ impl Wanted {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Archive<M, R> {
+impl Archive {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let Some(mut zip) = self.zip.take() else { return Ok(None) };
         if let Some(mut object) = self.object.take()

@@ -6,7 +6,8 @@
 //! resolve in a path. Only listed headers pass in either direction. An object's stored content type
 //! never reaches the browser as Content-Type.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT};
@@ -46,7 +47,7 @@ const STORED: [&str; 6] = [
 ];
 const STORED_PREFIX: &str = "x-stored-";
 
-impl<M: Mailbox, R: Runtime> Visit<M, R> {
+impl Visit {
     pub(super) async fn relay(
         &self,
         visitor: &Visitor,

@@ -6,7 +6,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
@@ -110,7 +111,7 @@ impl Drop for Content {
 }
 
 /// The request ends, for `watch`, when the body is dropped.
-pub(super) fn finish<R: Runtime>(mut reply: Reply, watch: Rc<Watch<R>>) -> Reply {
+pub(super) fn finish(mut reply: Reply, watch: Rc<Watch>) -> Reply {
     for (name, value) in USUAL {
         reply.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
     }

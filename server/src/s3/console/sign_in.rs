@@ -4,7 +4,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::{Either, select};
 use http::header::{COOKIE, SET_COOKIE};
@@ -51,7 +52,7 @@ pub(super) struct Standing {
     pub(super) actions: Vec<Action>,
 }
 
-impl<M: Mailbox, R: Runtime> Visit<M, R> {
+impl Visit {
     /// `None`: there is no session, or it has ended.
     pub(super) async fn visitor(&self, page: &PageToken) -> Result<Option<Visitor>, Failure> {
         let Some((visitor, user)) = self.verified(page).await? else { return Ok(None) };

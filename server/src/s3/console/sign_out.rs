@@ -9,7 +9,8 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -80,7 +81,7 @@ fn record_name(user: &str) -> String {
     BASE64.encode(Sha256::digest(user))
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn is_signed_out(
         &self,
         user: &str,

@@ -1,6 +1,7 @@
 //! Signs requests and presigns URLs for a console user with signature version 4.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
@@ -28,11 +29,7 @@ pub(super) struct Visitor {
 
 impl Visitor {
     /// Signs all headers that the request has.
-    pub(super) fn sign<B, M: Mailbox, R: Runtime>(
-        &self,
-        request: &mut Request<B>,
-        server: &Server<M, R>,
-    ) -> Result<(), Failure> {
+    pub(super) fn sign<B>(&self, request: &mut Request<B>, server: &Server) -> Result<(), Failure> {
         let (scope, headers) = (scope(server), request.headers_mut());
         headers.insert(HOST, value(OWN_HOST)?);
         headers.insert("x-amz-date", value(&scope.timestamp)?);
@@ -54,12 +51,12 @@ impl Visitor {
 
     /// Returns a presigned GET URL for the object `uri` at the endpoint `base`, and its expiry
     /// time.
-    pub(super) fn link<M: Mailbox, R: Runtime>(
+    pub(super) fn link(
         &self,
         base: &str,
         uri: &Uri,
         seconds: u64,
-        server: &Server<M, R>,
+        server: &Server,
     ) -> Result<(String, u64), Failure> {
         let (scope, seconds) = (scope(server), seconds.clamp(1, LINK_SECONDS_MAX));
         let mut query = format!(
@@ -108,7 +105,7 @@ impl Visitor {
     }
 }
 
-fn scope<M: Mailbox, R: Runtime>(server: &Server<M, R>) -> Scope {
+fn scope(server: &Server) -> Scope {
     Scope {
         timestamp: date::compact(server.inner.runtime.wall().0),
         region: server.region().as_deref().unwrap_or("us-east-1").to_owned(),

@@ -6,7 +6,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_channel::oneshot;
@@ -42,12 +43,12 @@ pub(super) struct Remembered {
     failed: Option<Moment>,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(in crate::s3) async fn get_notification(
         &self,
         request: &Request,
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         Ok(answer::xml(self.notification(request.bucket()).await?))
     }
 
@@ -56,8 +57,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let document = document(request, authorized, body, watch).await?;
         self.set_notification(request.bucket(), &document).await?;
         Ok(answer::empty(StatusCode::OK))

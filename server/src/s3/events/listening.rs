@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use basalt_net::wire::message::{Told, Topic};
 use bytes::Bytes;
@@ -48,8 +49,8 @@ impl Signed {
     }
 }
 
-struct Listener<M: Mailbox, R: Runtime> {
-    server: Server<M, R>,
+struct Listener {
+    server: Server,
     request: Request,
     signed: Box<Signed>,
     needs: Vec<Need>,
@@ -61,12 +62,12 @@ struct Listener<M: Mailbox, R: Runtime> {
     _counted: Rc<()>,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(in crate::s3) async fn listen(
         &self,
         (request, signed, needs): (Request, Box<Signed>, Vec<Need>),
         _authorized: Authorized,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let (interest, ping) = (interest(&request)?, ping(&request)?);
         if let Some(bucket) = &interest.bucket {
             self.store().bucket(bucket).await?;
@@ -95,7 +96,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Listener<M, R> {
+impl Listener {
     /// `None` once it may not listen any more.
     async fn next(&mut self) -> Option<Bytes> {
         let runtime = self.server.inner.runtime.clone();

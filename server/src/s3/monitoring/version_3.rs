@@ -3,7 +3,8 @@
 
 use std::fmt::Write;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::MetricsPage::{self, Bucket, Cluster, Node, Resource};
@@ -171,7 +172,7 @@ fn relabelled(group: &str, sample: &str) -> String {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn metrics_of(&self, groups: Groups<'_>) -> Result<String, Failure> {
         let mut text = String::new();
         if groups.include(CONFIG) {

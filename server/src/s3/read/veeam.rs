@@ -1,8 +1,9 @@
 //! The two documents of Veeam's Smart Object Storage API, from which Veeam learns the capacity of a bucket. They are
 //! generated for a GET or HEAD that finds no stored object under their keys, and appear in no listing.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Etag, Protection};
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::OperationId;
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
@@ -28,14 +29,14 @@ struct Space {
     used: u64,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// The answer to a read that ended in `failure`. Anonymous readers do not learn the capacity.
     pub(super) async fn generate_or_fail(
         &self,
         asked: &Asked<'_>,
         authorized: &Authorized,
         failure: Failure,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let is_wanted = failure.code == Code::NoSuchKey && !authorized.asker().is_anonymous();
         let document = match asked.request.key().strip_prefix(FOLDER).filter(|_| is_wanted) {
             Some(b"system.xml") => system(),

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -118,7 +119,7 @@ fn told<'a>(all: impl IntoIterator<Item = &'a Figures>, now_ms: u64) -> Value {
     })
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn figures_of(
         &self,
         bucket: &str,

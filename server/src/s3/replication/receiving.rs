@@ -4,8 +4,9 @@
 //! Invariant: a replication request requires the ordinary permissions of its operation and the
 //! replication permission. It never bypasses retention.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::GivenId;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
@@ -136,7 +137,7 @@ fn amendment(request: &Request) -> Result<Amendment, Failure> {
     Ok(Amendment { tags, retention, is_held })
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// The source modification time of a replication request.
     pub(in crate::s3) fn original_ms(&self, request: &Request) -> Result<Option<u64>, Failure> {
         if !is_replication(&request.headers) {
@@ -161,8 +162,8 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         request: &Request,
         authorized: Authorized,
         body: &mut B,
-        watch: &Watch<R>,
-    ) -> Result<Answer<M, R>, Failure> {
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
         let (original, headers) = (self.original(request)?, &request.headers);
         let expected = Expected::new(authorized, headers, Checksums::BODY)?;
         let metadata = attributes::metadata(headers)?;
@@ -215,7 +216,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(in crate::s3) async fn receive_amendment(
         &self,
         request: &Request,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let origin = request.origin();
         let is_itself = (origin.bucket(), origin.key()) == (request.bucket(), request.key())
             && origin.version().as_deref() == request.parameter("versionId");
@@ -239,7 +240,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     pub(in crate::s3) async fn receive_deletion(
         &self,
         request: &Request,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let (bucket, key) = (request.bucket(), request.key());
         let mut deletion = Deletion::of(key.clone());
         let deleted = match (is_marker(request), version_asked(request)?) {

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_engine::unfinished::Unfinished;
 use basalt_engine::units::Incarnation;
 use basalt_net::mailbox::Mailbox;
@@ -66,8 +67,8 @@ struct Link {
     told: BTreeMap<String, Moment>,
 }
 
-struct Sender<M: Mailbox, R: Runtime> {
-    server: Server<M, R>,
+struct Sender {
+    server: Server,
     /// The keys that are worked on; the empty one stands for the catching up.
     busy: RefCell<BTreeSet<(Incarnation, Bytes)>>,
     pauses: RefCell<BTreeMap<Owing, Pause>>,
@@ -90,7 +91,7 @@ enum Task<'a> {
     Removal { name: &'a str, alias: &'a str },
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Runs for as long as the core does, and sends while it `is_in_charge`.
     pub async fn replicate_forever(self, is_in_charge: impl AsyncFn() -> bool) {
         let runtime = self.inner.runtime.clone();
@@ -142,7 +143,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Sender<M, R> {
+impl Sender {
     fn now(&self) -> Moment {
         self.server.inner.runtime.now()
     }

@@ -4,8 +4,9 @@
 //! kept its ID and the MD5 of its data was compared. A body uses no more memory than an ordinary
 //! read.
 
+use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Retention;
-use basalt_engine::seam::Runtime;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -40,8 +41,8 @@ pub(super) enum Sent {
 }
 
 /// The replication of one key to one target.
-pub(super) struct Sending<'a, M: Mailbox, R: Runtime> {
-    pub(super) remote: Remote<'a, M, R>,
+pub(super) struct Sending<'a> {
+    pub(super) remote: Remote<'a>,
     pub(super) target: TargetId,
     pub(super) rules: &'a Rules,
     pub(super) bucket: &'a Bucket,
@@ -72,7 +73,7 @@ fn check_id(answer: &Response, id: &str) -> Result<(), Trouble> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
+impl Sending<'_> {
     pub(super) async fn version(&self, debt: &Debt) -> Result<Sent, Trouble> {
         let store = self.remote.server.store();
         let found = match store.head_with_parts(&self.bucket.name, self.key, Some(debt.name)).await
@@ -258,7 +259,7 @@ impl<M: Mailbox, R: Runtime> Sending<'_, M, R> {
         name: VersionName,
         info: &ObjectInfo,
         span: Span,
-    ) -> Result<Option<ObjectBody<M, R>>, Trouble> {
+    ) -> Result<Option<ObjectBody>, Trouble> {
         let is_it = |now: &ObjectInfo| (now.size, now.etag) == (info.size, info.etag);
         let select = |now: &ObjectInfo| (is_it(now) && span.start < span.end).then_some(span);
         let found =

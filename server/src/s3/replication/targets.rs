@@ -4,7 +4,8 @@
 //! Invariants: no response contains a secret. A target is accepted only if it responds and its
 //! bucket can accept the replicas.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use serde_json::{Value, json};
@@ -41,13 +42,13 @@ pub(in crate::s3) fn refuse_own_source(
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(in crate::s3) async fn manage_targets(
         &self,
         call: targets::Call,
         query: &Query,
         body: &[u8],
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let named = query.filled("bucket");
         let bucket = async || self.store().bucket(named.unwrap_or_default()).await;
         match call {

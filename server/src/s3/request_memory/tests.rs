@@ -189,7 +189,7 @@ fn anonymous_uploads_take_half_of_requests_max() {
 #[test]
 fn one_oversized_request_is_served_at_a_time_and_delays_no_other() {
     use futures_util::FutureExt;
-    let (memory, clock) = (RequestMemory::new(BUDGET), TestRuntime::default());
+    let (memory, clock) = (RequestMemory::new(BUDGET), TestRuntime::default().handle());
     let [first, second, third] = [1, 2, 3].map(|host| memory.account(address(host)));
     assert_eq!(run(first.reserve(BUDGET, &clock)), Ok(()));
     let mut waiting = pin!(second.reserve(BUDGET, &clock));
@@ -212,7 +212,7 @@ fn reads_are_refused_while_unsent_responses_exceed_the_share() {
 
 #[test]
 fn responses_that_outgrow_their_reservations_do_not_add_up() {
-    let (memory, clock) = (RequestMemory::new(BUDGET), TestRuntime::default());
+    let (memory, clock) = (RequestMemory::new(BUDGET), TestRuntime::default().handle());
     let accounts = [1; 8].map(|host| memory.account(address(host)));
     accounts.iter().for_each(|account| run(account.reserve(BUDGET / 128, &clock)).expect("room"));
     let held = accounts.iter().filter(|account| account.hold_response(BUDGET / 20, true).is_ok());

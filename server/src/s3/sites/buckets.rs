@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 
@@ -47,7 +48,7 @@ const NOT_PUBLIC: &[u8] =
     <IgnorePublicAcls>true</IgnorePublicAcls><BlockPublicPolicy>true</BlockPublicPolicy>\
     <RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(in crate::s3) async fn refuse_rules_at_site(&self) -> Result<(), Failure> {
         let text = "Site replication manages the replication rules and targets of this \
             deployment's buckets.";
@@ -83,7 +84,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> League<'_, M, R> {
+impl League<'_> {
     pub(super) async fn find_bucket(&self, name: &str) -> Result<Option<Found>, Failure> {
         let store = self.server.store();
         let bucket = match store.bucket(name).await {

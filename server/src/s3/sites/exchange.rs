@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use aws_lc_rs::aead::LessSafeKey;
 use aws_lc_rs::hmac;
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
@@ -50,7 +51,7 @@ fn key_of(site: &Site) -> LessSafeKey {
     cipher(hmac::sign(&key, b"exchange").as_ref().try_into().expect("as long as a key"))
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Makes one admin API call to another deployment.
     pub(super) async fn call_site(
         &self,
@@ -92,7 +93,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> League<'_, M, R> {
+impl League<'_> {
     async fn page(&self, page: u8) -> Result<BTreeMap<Item, State>, Failure> {
         let mut states = BTreeMap::new();
         self.each_entry(Some(page), |entry| {

@@ -7,7 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::League;
@@ -87,7 +88,7 @@ fn name_is_taken() -> Failure {
     Failure::new(Code::InvalidRequest, text)
 }
 
-impl<M: Mailbox, R: Runtime> League<'_, M, R> {
+impl League<'_> {
     /// Returns the identities that differ from the site metadata, whose fingerprints are in
     /// `noted`.
     pub(super) async fn changed_identities(

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -61,7 +62,7 @@ struct Link {
     silent_since: Option<Moment>,
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Runs for as long as the core does, and works while it `is_in_charge`.
     pub async fn keep_sites_forever(self, is_in_charge: impl AsyncFn() -> bool) {
         let mut keeper = Keeper::default();
@@ -88,11 +89,7 @@ impl Keeper {
         }
     }
 
-    async fn round<M: Mailbox, R: Runtime>(
-        &mut self,
-        server: &Server<M, R>,
-        own: Membership,
-    ) -> Result<(), Failure> {
+    async fn round(&mut self, server: &Server, own: Membership) -> Result<(), Failure> {
         let mut league = server.league_of(own).await?;
         let sites = (league.own.ticket.clone(), league.others.clone());
         if sites != self.sites || league.own.has_left {
@@ -125,10 +122,7 @@ impl Keeper {
         noticed
     }
 
-    async fn notice<M: Mailbox, R: Runtime>(
-        &mut self,
-        league: &mut League<'_, M, R>,
-    ) -> Result<(), Failure> {
+    async fn notice(&mut self, league: &mut League<'_>) -> Result<(), Failure> {
         let of_identities = self.notice_identities(league).await;
         self.notice_buckets(league).await?;
         if league.own.is_newcomer && of_identities.is_ok() {
@@ -149,9 +143,9 @@ impl Keeper {
     }
 
     /// Shows all entries, and makes their summary.
-    async fn read_ledger<M: Mailbox, R: Runtime>(
+    async fn read_ledger(
         &mut self,
-        league: &League<'_, M, R>,
+        league: &League<'_>,
         mut show: impl FnMut(&Entry),
     ) -> Result<(), Failure> {
         let (mut summary, mut buckets) = (Summary::new(), BTreeMap::new());
@@ -171,10 +165,7 @@ impl Keeper {
         Ok(())
     }
 
-    async fn notice_identities<M: Mailbox, R: Runtime>(
-        &mut self,
-        league: &League<'_, M, R>,
-    ) -> Result<(), Failure> {
+    async fn notice_identities(&mut self, league: &League<'_>) -> Result<(), Failure> {
         let (revision, now) =
             (league.server.identities().revision().await?, league.server.inner.runtime.now());
         if let Some((compared, at)) = &self.compared
@@ -200,10 +191,7 @@ impl Keeper {
         outcome
     }
 
-    async fn notice_buckets<M: Mailbox, R: Runtime>(
-        &mut self,
-        league: &League<'_, M, R>,
-    ) -> Result<(), Failure> {
+    async fn notice_buckets(&mut self, league: &League<'_>) -> Result<(), Failure> {
         let all = league.server.store().buckets().await?;
         let all: BTreeMap<_, _> = all.into_iter().map(|one| (one.name.clone(), one)).collect();
         self.buckets.retain(|name, seen| all.get(name) == Some(seen));
@@ -236,9 +224,9 @@ impl Keeper {
         Ok(())
     }
 
-    async fn take_from<M: Mailbox, R: Runtime>(
+    async fn take_from(
         &mut self,
-        league: &League<'_, M, R>,
+        league: &League<'_>,
         (ticket, site): (&str, &Site),
         link: &mut Link,
     ) -> Result<(), Trouble> {
@@ -296,7 +284,7 @@ impl Keeper {
     }
 }
 
-impl<M: Mailbox, R: Runtime> League<'_, M, R> {
+impl League<'_> {
     /// What is left of sites that were removed and of former ledgers; of a site that has left, all.
     async fn clear_away(&self) -> Result<(), Failure> {
         let (server, own) = (self.server, &self.own);

@@ -6,7 +6,8 @@
 //! unchanged. Local changes are recorded before remote ones are applied. A deployment that rejoins
 //! starts with new site metadata.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::League;
@@ -27,7 +28,7 @@ fn read(sealed: &SealedEntry) -> Result<Entry, Failure> {
     serde_json::from_str(sealed.text.reveal()).map_err(unclear)
 }
 
-impl<M: Mailbox, R: Runtime> League<'_, M, R> {
+impl League<'_> {
     fn name_of(&self, item: &Item) -> String {
         format!("{}/{:02x}/{}/{}", self.own.ticket, item.page(), item.kind as u8, item.name)
     }

@@ -6,7 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -28,7 +29,7 @@ fn refusal(why: impl std::fmt::Display) -> Failure {
     Refusal::because(Reason::SitesRefused, why).into()
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(super) async fn add_sites(&self, query: &Query, body: &[u8]) -> Result<Value, Failure> {
         if query.get("replicateILMExpiry") == Some("true") {
             return Err(Failure::not_implemented("--replicate-ilm-expiry"));
@@ -191,7 +192,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 }
 
-impl<M: Mailbox, R: Runtime> League<'_, M, R> {
+impl League<'_> {
     /// All sites with their site IDs, this site first.
     pub(super) fn all(&self) -> impl Iterator<Item = (&str, &Address)> {
         let others = self.others.iter().map(|(ticket, site)| (ticket.as_str(), &site.address));

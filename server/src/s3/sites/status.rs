@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::future::join_all;
 use serde_json::{Map, Value, json};
@@ -38,7 +39,7 @@ fn told(address: &Address) -> Value {
     json!({ "name": name, "endpoint": address.url(), "deploymentID": deployment, "sync": "disable" })
 }
 
-pub(super) fn info<M: Mailbox, R: Runtime>(league: Option<&League<'_, M, R>>) -> Value {
+pub(super) fn info(league: Option<&League<'_>>) -> Value {
     let Some(league) = league else { return json!({ "enabled": false }) };
     let sites: Vec<Value> = league.all().map(|(_, address)| told(address)).collect();
     json!({ "enabled": true, "name": league.own.address.name, "sites": sites })
@@ -62,10 +63,7 @@ fn compared(kind: Kind, here: Option<&Values>, there: Option<&Values>) -> Value 
     }
 }
 
-pub(super) async fn status<M: Mailbox, R: Runtime>(
-    league: Option<&League<'_, M, R>>,
-    query: &Query,
-) -> Result<Value, Failure> {
+pub(super) async fn status(league: Option<&League<'_>>, query: &Query) -> Result<Value, Failure> {
     let Some(league) = league else { return Ok(json!({ "Enabled": false })) };
     let asked = query.filled("entity").map(|word| {
         let kind = KINDS.iter().find(|kind| kind.1 == word).map(|kind| kind.0);

@@ -22,8 +22,8 @@ pub(super) struct Entry {
     pub(super) records: Records,
 }
 
-pub(super) struct Entries<S, C> {
-    tarball: Unpacked<S, C>,
+pub(super) struct Entries<S> {
+    tarball: Unpacked<S>,
     /// Unpacked, and not given out yet.
     at_hand: Bytes,
     /// Of the entry's content, in bytes, what was not given out yet.
@@ -32,8 +32,8 @@ pub(super) struct Entries<S, C> {
     padding: u64,
 }
 
-impl<S: Source, C: Clock> Entries<S, C> {
-    pub(super) fn new(tarball: Unpacked<S, C>) -> Self {
+impl<S: Source> Entries<S> {
+    pub(super) fn new(tarball: Unpacked<S>) -> Self {
         Self { tarball, at_hand: Bytes::new(), content: 0, padding: 0 }
     }
 
@@ -150,9 +150,9 @@ fn cut_off() -> SourceError {
 }
 
 /// The content of an entry that is written as it arrives.
-pub(super) struct Arriving<'a, S, C>(pub(super) &'a mut Entries<S, C>);
+pub(super) struct Arriving<'a, S>(pub(super) &'a mut Entries<S>);
 
-impl<S: Source, C: Clock> Source for Arriving<'_, S, C> {
+impl<S: Source> Source for Arriving<'_, S> {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
         self.0.content().await
     }

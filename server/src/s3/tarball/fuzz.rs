@@ -28,7 +28,7 @@ impl Source for Pieces {
 fn entries(pieces: &[&[u8]]) -> Option<Vec<(Vec<u8>, Bytes)>> {
     let pieces = pieces.iter().filter(|piece| !piece.is_empty());
     let pieces = Pieces(pieces.map(|piece| Bytes::copy_from_slice(piece)).collect());
-    let mut entries = Entries::new(Unpacked::new(pieces, TestRuntime::default()));
+    let mut entries = Entries::new(Unpacked::new(pieces, TestRuntime::default().handle()));
     run(async {
         let mut all = Vec::new();
         while let Some(entry) = entries.next().await.ok()? {

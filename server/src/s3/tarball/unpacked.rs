@@ -1,6 +1,7 @@
 //! Decompresses a tarball in the format that its first bytes indicate. Each step uses bounded
 //! memory and time, whatever the compression ratio.
 
+use basalt_engine::handle::RuntimeHandle;
 use std::io::Write;
 use std::time::Duration;
 
@@ -26,9 +27,9 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 const TURN_BYTES: usize = 1 << 20;
 
 /// A tarball's decompressed byte stream.
-pub(super) struct Unpacked<S, C> {
+pub(super) struct Unpacked<S> {
     body: S,
-    clock: C,
+    clock: RuntimeHandle,
     /// Over the body as it came.
     md5: Hasher,
     crc64: Hasher,
@@ -46,8 +47,8 @@ enum Format {
     S2(s2::Chunks),
 }
 
-impl<S: Source, C: Clock> Unpacked<S, C> {
-    pub(super) fn new(body: S, clock: C) -> Self {
+impl<S: Source> Unpacked<S> {
+    pub(super) fn new(body: S, clock: RuntimeHandle) -> Self {
         Self {
             body,
             clock,

@@ -37,9 +37,9 @@ use crate::wrapping::WrappingKeys;
 pub(crate) struct World {
     pub(crate) simulation: Rc<Simulation>,
     pub(crate) runtime: SimRuntime,
-    server: Server<TestMailbox, SimRuntime>,
+    server: Server,
     /// As upkeep has it.
-    pub(crate) store: Store<TestMailbox, SimRuntime>,
+    pub(crate) store: Store,
     mailbox: TestMailbox,
     /// Where connections come from.
     pub(crate) peer: Cell<IpAddr>,
@@ -108,11 +108,11 @@ impl World {
     }
 
     fn serving(
-        (simulation, mailbox, store): (Rc<Simulation>, TestMailbox, Store<TestMailbox, SimRuntime>),
+        (simulation, mailbox, store): (Rc<Simulation>, TestMailbox, Store),
         are_public: bool,
         change: impl FnOnce(&mut Settings),
     ) -> Self {
-        let runtime = store.runtime().clone();
+        let runtime = store.sim_runtime().clone();
         let mut settings = Settings {
             console: None,
             credentials: Credentials::new(ACCESS, SECRET),
@@ -176,7 +176,7 @@ impl World {
             errands,
             lines,
         };
-        let server = Server::new(store.clone(), runtime.clone(), settings, node);
+        let server = Server::new(store.clone(), runtime.clone().into(), settings, node);
         let both = (Rc::clone(server.onlookers()), Rc::clone(server.listeners()));
         assert!(onlookers.set(both).is_ok(), "it is made once");
         let peer = Cell::new(IpAddr::V4(Ipv4Addr::LOCALHOST));
@@ -240,7 +240,7 @@ impl World {
         self.server.onlookers().are_there()
     }
 
-    pub(crate) fn server(&self) -> &Server<TestMailbox, SimRuntime> {
+    pub(crate) fn server(&self) -> &Server {
         &self.server
     }
 

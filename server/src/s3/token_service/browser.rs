@@ -5,7 +5,8 @@
 //! the deployment's key. The cookie grants no access by itself, and no other request uses it. The
 //! console follows the same steps and keeps the encrypted state in its page.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::header::{COOKIE, SET_COOKIE};
 use http::{HeaderMap, Method, Uri};
@@ -51,14 +52,14 @@ impl Step {
     }
 }
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     pub(in crate::s3) async fn sign_in_browser(
         &self,
         step: Step,
         uri: &Uri,
         headers: &HeaderMap,
         arrival: Arrival,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         // Objects may be pages of this very origin, whose scripts could read what they fetch.
         if headers.get("sec-fetch-dest").is_some_and(|to| to != "document") {
             let text =
@@ -87,7 +88,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         provider: &Provider,
         headers: &HeaderMap,
         now_ms: u64,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let back = self.way_back(&provider.client, headers);
         let secure = if back.starts_with("https:") { "; Secure" } else { "" };
         let attempt = Attempt::new(provider, back, now_ms);
@@ -117,7 +118,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
         query: &Query,
         headers: &HeaderMap,
         arrival: Arrival,
-    ) -> Result<Answer<M, R>, Failure> {
+    ) -> Result<Answer, Failure> {
         let keys = self.inner.identities.keys().await?;
         let (guest, made) = self.redeem(offered, attempts(headers, &keys), query, arrival).await?;
         let mut answer = pages::credentials(&guest, &made);

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::{SECONDS, SECONDS_MAX, Wanted, action, assumed_user, document, invalid, unsupported};
@@ -16,7 +17,7 @@ use crate::s3::target::Query;
 use crate::sign_in::openid::{Grants, Provider, Shown};
 use crate::sign_in::{self, Guest, Providers, Source};
 
-impl<M: Mailbox, R: Runtime> Server<M, R> {
+impl Server {
     /// Keeps the access keys of LDAP users in sync with the directory while this core
     /// `is_in_charge`.
     pub async fn follow_directory_forever(self, is_in_charge: impl AsyncFn() -> bool) {
@@ -24,11 +25,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     /// Issues credentials to a user authenticated by an identity provider.
-    pub(super) async fn let_in(
-        &self,
-        form: &Query,
-        arrival: Arrival,
-    ) -> Result<Answer<M, R>, Failure> {
+    pub(super) async fn let_in(&self, form: &Query, arrival: Arrival) -> Result<Answer, Failure> {
         let now_ms = arrival.now_ms;
         let (root, result, of_subject) = match action(form)? {
             "AssumeRoleWithLDAPIdentity" => return self.let_in_by_name(form, arrival).await,
@@ -78,11 +75,7 @@ impl<M: Mailbox, R: Runtime> Server<M, R> {
     }
 
     /// As [`Self::let_in`], by a name and a password that a directory knows.
-    async fn let_in_by_name(
-        &self,
-        form: &Query,
-        arrival: Arrival,
-    ) -> Result<Answer<M, R>, Failure> {
+    async fn let_in_by_name(&self, form: &Query, arrival: Arrival) -> Result<Answer, Failure> {
         let filled = |name| {
             let text = "LDAPUsername and LDAPPassword cannot be empty.";
             form.filled(name).ok_or_else(|| Failure::new(Code::MissingParameter, text))

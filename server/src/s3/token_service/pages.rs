@@ -1,7 +1,8 @@
 //! Renders the browser sign-in pages. They run no scripts, load no resources, and cannot be cached
 //! or framed. Each has a unique origin, so an HTML object cannot open and read it.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use http::StatusCode;
 use http::header::{
@@ -21,7 +22,7 @@ use crate::sign_in::{Guest, Said};
 const CONFINED: &str =
     "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; sandbox";
 
-pub(super) fn choice<M: Mailbox, R: Runtime>(providers: &[&Provider]) -> Answer<M, R> {
+pub(super) fn choice(providers: &[&Provider]) -> Answer {
     let lines = providers.iter().map(|one| {
         let (name, title) = (encoded(&one.name), escape(&one.client.title));
         format!("<p><a href=\"?provider={name}\">{title}</a></p>")
@@ -29,7 +30,7 @@ pub(super) fn choice<M: Mailbox, R: Runtime>(providers: &[&Provider]) -> Answer<
     page(StatusCode::OK, "Sign in", &lines.collect::<Vec<_>>().join("\n"))
 }
 
-pub(super) fn redirect<M: Mailbox, R: Runtime>(to: &str) -> Answer<M, R> {
+pub(super) fn redirect(to: &str) -> Answer {
     let mut answer = page(StatusCode::SEE_OTHER, "Sign in", "");
     answer::set(&mut answer, LOCATION, to);
     answer
@@ -44,7 +45,7 @@ pub(in crate::s3) fn name_of(guest: &Guest) -> &str {
     }
 }
 
-pub(super) fn credentials<M: Mailbox, R: Runtime>(guest: &Guest, made: &Temporary) -> Answer<M, R> {
+pub(super) fn credentials(guest: &Guest, made: &Temporary) -> Answer {
     let [who, access_key, secret, token] =
         [name_of(guest), &made.access_key, made.secret.reveal(), &made.token].map(escape);
     let content = format!(
@@ -57,14 +58,14 @@ pub(super) fn credentials<M: Mailbox, R: Runtime>(guest: &Guest, made: &Temporar
     page(StatusCode::OK, "Signed in", &content)
 }
 
-pub(in crate::s3) fn refusal<M: Mailbox, R: Runtime>(failure: &Failure) -> Answer<M, R> {
+pub(in crate::s3) fn refusal(failure: &Failure) -> Answer {
     let why = escape(&*failure.message);
     let content = format!("<p>{why}</p>\n<p><a href=\"{BEGINNING}\">Begin again</a></p>");
     page(failure.code.status(), "Not signed in", &content)
 }
 
 /// Title and content are HTML.
-fn page<M: Mailbox, R: Runtime>(status: StatusCode, title: &str, content: &str) -> Answer<M, R> {
+fn page(status: StatusCode, title: &str, content: &str) -> Answer {
     let mut answer = answer::text(format!(
         "<!DOCTYPE html>\n<html lang=\"en\">\n<title>Basalt: {title}</title>\n<h1>{title}</h1>\n{content}\n</html>\n"
     ));

@@ -207,7 +207,7 @@ fn guesses_take_their_time() {
     directory.set(vec![("uid=ann,dc=test", "ann's word", vec![("uid", "ann")])]);
     let dialing = directory.clone();
     let dialer: Dialer = Rc::new(move |to| std::future::ready(dialing.connect(&to)).boxed_local());
-    let client = Client::new(runtime.clone(), dialer);
+    let client = Client::new(runtime.clone().into(), dialer);
     let environment = Environment::of(&[
         ("MINIO_IDENTITY_LDAP_SERVER_ADDR", "directory.test"),
         ("MINIO_IDENTITY_LDAP_LOOKUP_BIND_DN", super::testing::ACCOUNT.0),

@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use http::HeaderValue;
@@ -81,7 +82,7 @@ impl Attempt {
     }
 }
 
-impl<R: Runtime> Verifier<R> {
+impl Verifier {
     /// The address at the provider that a browser is sent to.
     pub async fn way_there(&self, provider: &Provider, attempt: &Attempt) -> Result<String, Error> {
         let issuer = self.issuers.get(&provider.config_url).await.map_err(Error::Unanswered)?;

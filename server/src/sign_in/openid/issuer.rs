@@ -9,7 +9,8 @@ use std::future::ready;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_engine::seam::{Moment, Runtime};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, Shared};
@@ -78,15 +79,15 @@ impl Cache {
     }
 }
 
-pub(super) struct Issuers<R> {
-    runtime: R,
+pub(super) struct Issuers {
+    runtime: RuntimeHandle,
     runner: Runner,
     /// By the address of the discovery document.
     caches: RefCell<BTreeMap<String, Rc<RefCell<Cache>>>>,
 }
 
-impl<R: Runtime> Issuers<R> {
-    pub(super) fn new(runtime: R, runner: Runner) -> Self {
+impl Issuers {
+    pub(super) fn new(runtime: RuntimeHandle, runner: Runner) -> Self {
         Self { runtime, runner, caches: RefCell::default() }
     }
 
@@ -175,8 +176,8 @@ impl<R: Runtime> Issuers<R> {
     }
 }
 
-async fn refresh<R: Runtime>(
-    runtime: R,
+async fn refresh(
+    runtime: RuntimeHandle,
     runner: Runner,
     at: Uri,
     cache: Rc<RefCell<Cache>>,

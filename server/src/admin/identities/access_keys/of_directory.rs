@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde_json::{Value, json};
 
@@ -40,8 +41,8 @@ fn unknown() -> Refusal {
 }
 
 /// Who has that distinguished name and signs in as `user`, as the directory tells of it now.
-pub(in crate::admin::identities) async fn still_known<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn still_known(
+    context: &Context<'_>,
     dn: &str,
     user: &str,
 ) -> Result<Guest> {
@@ -53,10 +54,7 @@ pub(in crate::admin::identities) async fn still_known<M: Mailbox, R: Runtime>(
 }
 
 /// Who has left the directory, or a group there, gets nothing lasting by credentials that have not followed yet.
-pub(super) async fn as_now<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    guest: Option<&Guest>,
-) -> Result<Option<Guest>> {
+pub(super) async fn as_now(context: &Context<'_>, guest: Option<&Guest>) -> Result<Option<Guest>> {
     match guest {
         Some(Guest { name, source: Source::Ldap { user, .. }, .. }) => {
             still_known(context, name, user).await.map(Some)
@@ -65,8 +63,8 @@ pub(super) async fn as_now<M: Mailbox, R: Runtime>(
     }
 }
 
-pub(in crate::admin::identities) async fn add<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn add(
+    context: &Context<'_>,
     body: &[u8],
 ) -> Result<String> {
     let wanted: Wanted = parse(body)?;
@@ -96,11 +94,7 @@ pub(in crate::admin::identities) async fn add<M: Mailbox, R: Runtime>(
 }
 
 /// The distinguished name of somebody whose keys are asked for, if whoever asks may see them.
-async fn named<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    directory: &Directory,
-    name: &str,
-) -> Result<Option<String>> {
+async fn named(context: &Context<'_>, directory: &Directory, name: &str) -> Result<Option<String>> {
     let asking = context.asking;
     if let Some(guest) = itself(asking, name) {
         asking.check_about(&guest.name, Action::ListServiceAccounts)?;
@@ -115,9 +109,7 @@ async fn named<M: Mailbox, R: Runtime>(
 }
 
 /// Of some, of all, or of whoever asks.
-pub(in crate::admin::identities) async fn list<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<String> {
+pub(in crate::admin::identities) async fn list(context: &Context<'_>) -> Result<String> {
     let (asking, identities) = (context.asking, context.identities);
     let providers = identities.providers().await?;
     let directory = directory(&providers)?;
@@ -148,9 +140,7 @@ pub(in crate::admin::identities) async fn list<M: Mailbox, R: Runtime>(
 }
 
 /// As [`list`], as older clients ask.
-pub(in crate::admin::identities) async fn of_one<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<String> {
+pub(in crate::admin::identities) async fn of_one(context: &Context<'_>) -> Result<String> {
     let providers = context.identities.providers().await?;
     let dn = named(context, directory(&providers)?, context.parameters.one("userDN")).await?;
     let dn = dn.ok_or_else(unknown)?;

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde_json::{Value, json};
 
@@ -15,9 +16,7 @@ use crate::policy::Action;
 use crate::sign_in::Source;
 
 /// Of some, of all, or of whoever asks; by provider.
-pub(in crate::admin::identities) async fn list<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<String> {
+pub(in crate::admin::identities) async fn list(context: &Context<'_>) -> Result<String> {
     let (asking, parameters) = (context.asking, context.parameters);
     let named: Vec<&str> = parameters.all("users").collect();
     let asks_all = parameters.one("all") == "true";

@@ -1,6 +1,7 @@
 //! Temporary access keys as administrators have them: which there are, and their end.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::users::no_such_user;
@@ -10,8 +11,8 @@ use crate::identity::{AccessKey, Session, Unchanged};
 use crate::policy::Action;
 
 /// Those that are `wanted`, by name, in the form in which other keys are told.
-pub(super) async fn keys<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(super) async fn keys(
+    context: &Context<'_>,
     wanted: impl Fn(&str, &Session) -> bool,
 ) -> Result<Vec<(String, AccessKey)>> {
     let as_key = |(parent, session): (String, Session)| {
@@ -24,17 +25,12 @@ pub(super) async fn keys<M: Mailbox, R: Runtime>(
     Ok(context.identities.sessions(wanted).await?.into_iter().map(as_key).collect())
 }
 
-pub(super) async fn find<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    name: &str,
-) -> Result<Option<AccessKey>> {
+pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Option<AccessKey>> {
     Ok(keys(context, |_, one| one.access_key == name).await?.pop().map(|(_, key)| key))
 }
 
 /// Ends all of a user's at once. They are of one kind here.
-pub(in crate::admin::identities) async fn revoke<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<()> {
+pub(in crate::admin::identities) async fn revoke(context: &Context<'_>) -> Result<()> {
     let user = match context.parameters.one("user") {
         "" => context.asking.user,
         user => user,

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde_json::{Value, json};
 
@@ -18,18 +19,14 @@ use crate::sign_in::Guest;
 const NO_POLICY: &str = "{\n \"Version\": \"\",\n \"Statement\": null\n}";
 
 /// `mc admin accesskey info` of somebody's, by its older name.
-pub(in crate::admin::identities) async fn service_account<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<String> {
+pub(in crate::admin::identities) async fn service_account(context: &Context<'_>) -> Result<String> {
     let name = context.parameters.one("accessKey");
     let key = context.identities.read::<AccessKey>(name).await?.ok_or_else(no_such_key)?;
     context.asking.check_about(&key.parent, Action::ListServiceAccounts)?;
     Ok(whole(context, &key).await?.to_string())
 }
 
-pub(in crate::admin::identities) async fn access_key<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<String> {
+pub(in crate::admin::identities) async fn access_key(context: &Context<'_>) -> Result<String> {
     let asking = context.asking;
     let name = match context.parameters.one("accessKey") {
         "" => asking.access_key,
@@ -54,16 +51,12 @@ pub(in crate::admin::identities) async fn access_key<M: Mailbox, R: Runtime>(
 }
 
 /// `mc admin user sts info`.
-pub(in crate::admin::identities) async fn temporary_key<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<String> {
+pub(in crate::admin::identities) async fn temporary_key(context: &Context<'_>) -> Result<String> {
     let key = temporary::find(context, context.parameters.one("accessKey")).await?;
     Ok(whole(context, &key.ok_or(Reason::NoSuchAccessKey)?).await?.to_string())
 }
 
-pub(in crate::admin::identities) async fn list<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<String> {
+pub(in crate::admin::identities) async fn list(context: &Context<'_>) -> Result<String> {
     let asking = context.asking;
     let user = match context.parameters.one("user") {
         "" => asking.user,
@@ -78,9 +71,7 @@ pub(in crate::admin::identities) async fn list<M: Mailbox, R: Runtime>(
 }
 
 /// `mc admin accesskey list`: of some users, of all, or of whoever asks.
-pub(in crate::admin::identities) async fn of_users<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<String> {
+pub(in crate::admin::identities) async fn of_users(context: &Context<'_>) -> Result<String> {
     let (asking, identities) = (context.asking, context.identities);
     let named: Vec<&str> = context.parameters.all("users").collect();
     let asks_all = context.parameters.one("all") == "true";
@@ -122,10 +113,7 @@ pub(super) fn all_and_some() -> Refusal {
 }
 
 /// The keys of these users, as many as the list type asks for.
-pub(super) async fn keys_of<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    users: BTreeSet<String>,
-) -> Result<String> {
+pub(super) async fn keys_of(context: &Context<'_>, users: BTreeSet<String>) -> Result<String> {
     let (with_keys, with_temporary, with_empty) = match context.parameters.one("listType") {
         "users-only" => (false, false, true),
         "all" => (true, true, true),
@@ -170,10 +158,7 @@ pub(super) fn short(name: &str, key: &AccessKey) -> Value {
     told
 }
 
-async fn whole<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    key: &AccessKey,
-) -> Result<Value> {
+async fn whole(context: &Context<'_>, key: &AccessKey) -> Result<Value> {
     let mut told = common(key);
     let policy = match (&key.policy, &key.guest) {
         (Some(document), _) => read(document),
@@ -206,8 +191,8 @@ fn common(key: &AccessKey) -> Value {
 }
 
 /// What a key without a policy of its own goes by.
-pub(in crate::admin::identities) async fn of_parent<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn of_parent(
+    context: &Context<'_>,
     parent: &str,
 ) -> Result<Json> {
     let mut names = Vec::new();
@@ -228,18 +213,15 @@ pub(in crate::admin::identities) async fn of_parent<M: Mailbox, R: Runtime>(
 }
 
 /// As [`of_parent`]; of a provider that is gone, nothing.
-pub(in crate::admin::identities) async fn of_guest<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn of_guest(
+    context: &Context<'_>,
     guest: &Guest,
 ) -> Result<Json> {
     let names = context.identities.policies_of_guest(guest).await?;
     together(context, names.unwrap_or_default()).await
 }
 
-async fn together<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    mut names: Vec<String>,
-) -> Result<Json> {
+async fn together(context: &Context<'_>, mut names: Vec<String>) -> Result<Json> {
     names.sort_unstable();
     names.dedup();
     let mut documents = Vec::with_capacity(names.len());

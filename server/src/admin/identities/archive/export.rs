@@ -1,6 +1,7 @@
 //! What is there, as MinIO takes it.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 
 use super::{Claims, Documents, GroupEntry, KeyEntry, Mapping, UserEntry};
@@ -11,9 +12,7 @@ use crate::s3::iso;
 use crate::sign_in::{Guest, Source};
 
 /// The zip. Access keys of root are in it only for root: whoever reads their secrets is root.
-pub(in crate::admin::identities) async fn write<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<Vec<u8>> {
+pub(in crate::admin::identities) async fn write(context: &Context<'_>) -> Result<Vec<u8>> {
     let (identities, asking) = (context.identities, context.asking);
     let mut documents = Documents { policies: every(context).await?, ..Documents::default() };
     let mapping = |policies: &[String], updated_ms| {

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
@@ -70,8 +71,8 @@ struct Person<'a> {
 }
 
 /// Answers what was done.
-pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn read(
+    context: &Context<'_>,
     archive: Vec<u8>,
 ) -> Result<String> {
     let documents = context.aside(move || Documents::read(&archive)).await??;
@@ -175,11 +176,7 @@ pub(in crate::admin::identities) async fn read<M: Mailbox, R: Runtime>(
     Ok(json!({"skipped": skipped, "removed": {}, "added": added, "failed": failed}).to_string())
 }
 
-async fn put_policy<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    name: &str,
-    document: &Json,
-) -> Result<()> {
+async fn put_policy(context: &Context<'_>, name: &str, document: &Json) -> Result<()> {
     let mut refusal = match policies::put(context, name, document.clone()).await {
         Err(Error::Refused(refusal)) => refusal,
         outcome => return outcome,
@@ -197,8 +194,8 @@ async fn put_policy<M: Mailbox, R: Runtime>(
 }
 
 /// Policies of somebody whom a directory knows.
-async fn put_entry<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+async fn put_entry(
+    context: &Context<'_>,
     name: &str,
     is_group: bool,
     policies: Vec<String>,
@@ -208,8 +205,8 @@ async fn put_entry<M: Mailbox, R: Runtime>(
     context.change(&dn.to_string(), |_| Ok(Some(entry.clone()))).await
 }
 
-async fn put_group<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+async fn put_group(
+    context: &Context<'_>,
     name: &str,
     entry: &GroupEntry,
     policies: Option<Vec<String>>,
@@ -224,11 +221,7 @@ async fn put_group<M: Mailbox, R: Runtime>(
     context.change(name, put).await
 }
 
-async fn put_person<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    name: &str,
-    person: &Person<'_>,
-) -> Result<()> {
+async fn put_person(context: &Context<'_>, name: &str, person: &Person<'_>) -> Result<()> {
     if (context.is_reserved)(name) {
         return Err(Reason::Reserved.into());
     }
@@ -265,10 +258,7 @@ async fn put_person<M: Mailbox, R: Runtime>(
 }
 
 /// Whose the key is, where a directory knows that one.
-async fn guest_of<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    entry: &KeyEntry,
-) -> Result<Option<Guest>> {
+async fn guest_of(context: &Context<'_>, entry: &KeyEntry) -> Result<Option<Guest>> {
     let Some(claims) = entry.claims.as_ref().filter(|claims| !claims.ldap_user.is_empty()) else {
         return Ok(None);
     };
@@ -279,8 +269,8 @@ async fn guest_of<M: Mailbox, R: Runtime>(
     still_known(context, &entry.parent, &claims.ldap_username).await.map(Some)
 }
 
-async fn put_key<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+async fn put_key(
+    context: &Context<'_>,
     name: &str,
     entry: &KeyEntry,
     expires_ms: Result<Option<u64>, Refusal>,
@@ -329,8 +319,8 @@ async fn put_key<M: Mailbox, R: Runtime>(
 }
 
 /// Whatever somebody has removed while it was referred to is forgotten: see [`crate::admin::identities`].
-async fn forget_vanished<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+async fn forget_vanished(
+    context: &Context<'_>,
     documents: &Documents,
     known: &BTreeSet<String>,
 ) -> Result<()> {

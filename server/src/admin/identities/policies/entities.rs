@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde::Serialize;
 
@@ -44,9 +45,7 @@ struct OfPolicy {
     groups: Vec<String>,
 }
 
-pub(in crate::admin::identities) async fn tell<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<String> {
+pub(in crate::admin::identities) async fn tell(context: &Context<'_>) -> Result<String> {
     let (identities, asked) = (context.identities, context.parameters);
     let groups = identities.list::<Group>().await?;
     let policies: Vec<&str> = asked.all("policy").collect();
@@ -64,8 +63,8 @@ pub(in crate::admin::identities) async fn tell<M: Mailbox, R: Runtime>(
     Ok(tell_of(context, asked, &users, &groups))
 }
 
-pub(in crate::admin::identities) fn tell_of<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) fn tell_of(
+    context: &Context<'_>,
     asked: &Parameters,
     users: &[(String, User)],
     groups: &[(String, Group)],

@@ -1,6 +1,7 @@
 //! Which policies a user or a group has, be it one of the store or of a directory.
 
-use basalt_engine::seam::Runtime;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use serde::{Deserialize, Serialize};
 
@@ -89,8 +90,8 @@ fn changed(names: Vec<String>) -> Result<Vec<String>, Refusal> {
     }
 }
 
-pub(in crate::admin::identities) async fn attach<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn attach(
+    context: &Context<'_>,
     body: &[u8],
 ) -> Result<String> {
     let (holder, policies) = parse::<Wanted>(body)?.read()?;
@@ -98,8 +99,8 @@ pub(in crate::admin::identities) async fn attach<M: Mailbox, R: Runtime>(
     attach_to(context, &holder, &policies).await
 }
 
-pub(in crate::admin::identities) async fn attach_to<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn attach_to(
+    context: &Context<'_>,
     holder: &Holder,
     policies: &[String],
 ) -> Result<String> {
@@ -115,8 +116,8 @@ pub(in crate::admin::identities) async fn attach_to<M: Mailbox, R: Runtime>(
     Ok(told(new, Vec::new(), context.now_ms))
 }
 
-pub(in crate::admin::identities) async fn detach<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn detach(
+    context: &Context<'_>,
     body: &[u8],
 ) -> Result<String> {
     let (holder, policies) = parse::<Wanted>(body)?.read()?;
@@ -124,8 +125,8 @@ pub(in crate::admin::identities) async fn detach<M: Mailbox, R: Runtime>(
     detach_from(context, &holder, &policies).await
 }
 
-pub(in crate::admin::identities) async fn detach_from<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn detach_from(
+    context: &Context<'_>,
     holder: &Holder,
     policies: &[String],
 ) -> Result<String> {
@@ -140,9 +141,7 @@ pub(in crate::admin::identities) async fn detach_from<M: Mailbox, R: Runtime>(
 }
 
 /// Puts a list of names, separated by commas, in the place of the policies that are there.
-pub(in crate::admin::identities) async fn set<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-) -> Result<()> {
+pub(in crate::admin::identities) async fn set(context: &Context<'_>) -> Result<()> {
     let name = context.parameters.one("userOrGroup").to_owned();
     let holder = match context.parameters.one("isGroup") {
         "true" => Holder::Group(name),
@@ -165,8 +164,8 @@ pub(in crate::admin::identities) async fn set<M: Mailbox, R: Runtime>(
 }
 
 /// Whoever has a policy.
-pub(in crate::admin::identities) async fn holders<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn holders(
+    context: &Context<'_>,
     policy: &str,
 ) -> Result<Vec<Holder>> {
     let (identities, named) = (context.identities, &[policy]);
@@ -187,8 +186,8 @@ pub(in crate::admin::identities) async fn holders<M: Mailbox, R: Runtime>(
 }
 
 /// Takes a policy that is no more from whoever has it.
-pub(in crate::admin::identities) async fn forget<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+pub(in crate::admin::identities) async fn forget(
+    context: &Context<'_>,
     policy: &str,
 ) -> Result<()> {
     for holder in holders(context, policy).await? {
@@ -197,7 +196,7 @@ pub(in crate::admin::identities) async fn forget<M: Mailbox, R: Runtime>(
     Ok(())
 }
 
-async fn check<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>, holder: &Holder) -> Result<()> {
+async fn check(context: &Context<'_>, holder: &Holder) -> Result<()> {
     match holder {
         Holder::User(name) if (context.is_reserved)(name) => Err(Reason::NotAllowed.into()),
         Holder::User(name) => users::find(context, name).await.map(drop),
@@ -210,10 +209,7 @@ async fn check<M: Mailbox, R: Runtime>(context: &Context<'_, M, R>, holder: &Hol
     }
 }
 
-async fn check_all<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    policies: &[String],
-) -> Result<()> {
+async fn check_all(context: &Context<'_>, policies: &[String]) -> Result<()> {
     for name in policies {
         find(context, name).await?.ok_or_else(no_such_policy)?;
     }
@@ -221,11 +217,7 @@ async fn check_all<M: Mailbox, R: Runtime>(
 }
 
 /// Takes back what somebody has removed while it was attached.
-async fn undo_vanished<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    holder: &Holder,
-    policies: &[String],
-) -> Result<()> {
+async fn undo_vanished(context: &Context<'_>, holder: &Holder, policies: &[String]) -> Result<()> {
     match check_all(context, policies).await {
         Ok(()) => Ok(()),
         Err(error) => {
@@ -235,11 +227,7 @@ async fn undo_vanished<M: Mailbox, R: Runtime>(
     }
 }
 
-async fn take<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
-    holder: &Holder,
-    policies: &[String],
-) -> Result<()> {
+async fn take(context: &Context<'_>, holder: &Holder, policies: &[String]) -> Result<()> {
     let taken = change(context, holder, |held| {
         held.retain(|name| !policies.contains(name));
         Ok(())
@@ -247,8 +235,8 @@ async fn take<M: Mailbox, R: Runtime>(
     taken.await
 }
 
-async fn change<M: Mailbox, R: Runtime>(
-    context: &Context<'_, M, R>,
+async fn change(
+    context: &Context<'_>,
     holder: &Holder,
     mut change: impl FnMut(&mut Vec<String>) -> Result<(), Refusal>,
 ) -> Result<()> {

@@ -13,7 +13,7 @@ use crate::object::{
     Whole,
 };
 
-type Tested = Store<TestMailbox, SimRuntime>;
+type Tested = Store;
 
 const BUCKET: &str = "bucket";
 const NULL: VersionName = VersionName::Null;

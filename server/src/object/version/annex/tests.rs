@@ -15,7 +15,7 @@ use crate::object::{
     Span, StorageClass, UploadChecksum, VersionsFrom, Whole,
 };
 
-type Tested = Store<TestMailbox, SimRuntime>;
+type Tested = Store;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 const BUCKET: &str = "bucket";
@@ -158,7 +158,7 @@ fn a_version_is_listed_read_tagged_and_removed_by_the_id_that_it_was_given() {
 fn of_two_who_give_the_same_id_one_writes() {
     for seed in 0..8 {
         run(seed, async |store| {
-            store.mailbox().way.set(Duration::from_millis(3));
+            store.test_mailbox().way.set(Duration::from_millis(3));
             let write = || put(store, b"one", given(IDS[0]));
             let (one, other) = join(write(), write()).await;
             assert!(one.is_ok() != other.is_ok(), "{one:?}, {other:?}");
@@ -241,7 +241,7 @@ fn a_retention_is_shortened_only_in_governance_mode_and_by_who_may() {
 fn of_a_hold_and_a_removal_that_meet_one_fails() {
     for place in 0..3 {
         run(place, async move |store| {
-            store.mailbox().way.set(Duration::from_millis(3));
+            store.test_mailbox().way.set(Duration::from_millis(3));
             let (mut holds, mut removals) = (0, 0);
             for round in 0..120 {
                 let name = plain(store).await;
