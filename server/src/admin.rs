@@ -352,5 +352,7 @@ impl Admin {
     }
 }
 
+/// Answers the admin calls that need the state of the node.
+pub type NodeQueries = Rc<dyn Fn(Question) -> Answer>;
 #[cfg(test)]
 mod tests;

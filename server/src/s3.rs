@@ -12,6 +12,7 @@
 
 mod administration;
 mod answer;
+mod api;
 mod attributes;
 mod auth;
 mod body;
@@ -71,6 +72,7 @@ mod testing;
 mod throttle;
 mod tiers;
 mod token_service;
+mod trace_start;
 mod traced;
 mod unset;
 mod uploads;
@@ -79,6 +81,23 @@ mod versioning;
 mod watch;
 mod xml;
 
+use crate::admin::NodeQueries;
+use crate::admin::census::Census;
+use crate::s3::administration::AdminApi;
+use crate::s3::api::S3Api;
+use crate::s3::auth::Authorizer;
+use crate::s3::bucket::BucketApi;
+use crate::s3::events::Notifier;
+use crate::s3::location::Endpoint;
+use crate::s3::monitoring::Monitoring;
+use crate::s3::object::ObjectApi;
+use crate::s3::remote::RemoteClient;
+use crate::s3::replication::config::ReplicationConfig;
+use crate::s3::replication::sender::Replicator;
+use crate::s3::sites::SiteReplicator;
+use crate::s3::throttle::RequestLimit;
+use crate::s3::tiers::Tiers;
+use crate::s3::token_service::TokenService;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -110,7 +129,7 @@ pub(crate) use console::Console;
 pub(crate) use date::{iso, precise};
 pub use hosts::Domains;
 pub use location::PublicUrl;
-pub use monitoring::{Health, HealthAnswer, MetricsPage};
+pub use monitoring::{Health, HealthAnswer, Metrics, MetricsPage};
 pub use origins::Origins;
 pub use replication::Replicated;
 pub use spool::Spool;
@@ -153,21 +172,13 @@ pub struct Settings {
     pub origins: Origins,
 }
 
-/// Access rule and source of the metrics pages.
-pub struct Metrics {
-    /// To anybody; otherwise to the bearer of a token of somebody who may.
-    pub are_public: bool,
-    /// Gathers one page, as Prometheus reads it.
-    pub page: Box<dyn Fn(MetricsPage) -> LocalBoxFuture<'static, String>>,
-}
-
 /// What a node does for the S3 endpoints of its cores.
 pub struct Node {
     pub part: Part,
     pub health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthAnswer>>,
     pub metrics: Metrics,
     /// Answers administrators.
-    pub admin: Box<dyn Fn(admin::Question) -> admin::Answer>,
+    pub admin: NodeQueries,
     pub look: Look,
     /// Runs what is asked of others.
     pub errands: Rc<dyn Transport>,
@@ -181,45 +192,34 @@ pub struct Server {
 }
 
 struct Inner {
+    // The APIs that requests are routed to.
+    api: S3Api,
+    administration: Rc<AdminApi>,
+    monitoring: Monitoring,
+    tokens: Rc<TokenService>,
+    console: Option<Site>,
+
+    // Shared with these APIs.
     store: Store,
     runtime: RuntimeHandle,
-    gate: auth::Gate,
     identities: Identities,
     settings: settings::Settings,
-    /// Of the tokens of providers.
-    verifier: openid::Verifier,
-    directories: ldap::Client,
-    errands: Rc<dyn Transport>,
-    policies: auth::Policies,
-    scheme: &'static str,
-    public_url: PublicUrl,
-    console: Option<Site>,
-    host_id: String,
+    auth: Rc<Authorizer>,
+    endpoint: Rc<Endpoint>,
+    events: Rc<Notifier>,
+    limit: Rc<RequestLimit>,
+    replicator: Rc<Replicator>,
+    spool: Spool,
+
     patience: Patience,
     request_memory: request_memory::RequestMemory,
-    spool: Spool,
-    throttle: Throttle,
-    requests_max: Cell<Option<NonZero<usize>>>,
-    domains: Domains,
-    trusted_proxies: TrustedProxies,
     origins: RefCell<Origins>,
-    health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthAnswer>>,
-    metrics: Metrics,
-    admin: Box<dyn Fn(admin::Question) -> admin::Answer>,
-    look: Look,
     tally: Rc<tally::Tally>,
     onlookers: Rc<Onlookers>,
     audits: Rc<Webhooks>,
     reports: Rc<Webhooks>,
-    events: events::Events,
-    /// Scheme and host of all their targets, by name.
-    endpoints: RefCell<BTreeMap<String, String>>,
-    replicated: Cell<Replicated>,
     frost: frost::Frost,
-    census: admin::census::Census,
     sign_outs: console::SignOuts,
-    /// Held while a thread seals or opens the body of an admin call.
-    key_derivation: Arc<futures_util::lock::Mutex<()>>,
 }
 
 impl Clone for Server {
@@ -229,67 +229,83 @@ impl Clone for Server {
 }
 
 impl Server {
-    pub fn new(store: Store, runtime: RuntimeHandle, configured: Settings, node: Node) -> Self {
-        let root = configured.credentials.access_key().to_owned();
-        let gate = auth::Gate::new(
-            configured.credentials,
-            configured.users,
-            configured.region,
-            configured.takes_version_2,
+    pub fn new(store: Store, configured: Settings, node: Node) -> Self {
+        let runtime = store.runtime().clone();
+        let auth = Rc::new(authorizer(&store, &configured));
+        let identities = auth.identities.clone();
+        let settings = settings::Settings::new(
+            store.clone(),
+            identities.clone(),
+            Arc::clone(&configured.basis),
         );
-        let (declared, wrapping) = (gate.declared(), configured.wrapping);
-        let basis = configured.basis;
-        store.wrap_with(wrapping.clone());
-        let identities =
-            Identities::new(store.clone(), &root, declared, wrapping, Arc::clone(&basis));
-        let providers = outgoing::client(&runtime, &node.errands, Service::IdentityProvider);
-        let verifier = openid::Verifier::new(runtime.clone(), providers);
-        let onlookers = Rc::new(Onlookers::new(node.part.node.clone()));
         let webhooks = |part| Webhooks::new(runtime.clone(), Rc::clone(&node.errands), part);
-        let audits = webhooks(node.part.clone());
-        let reports = webhooks(Part { core: 0, cores: 1, ..node.part.clone() });
-        let events = events::Events::new(webhooks(node.part.clone()), node.part.node);
+        let audits = Rc::new(webhooks(node.part.clone()));
+        let reports = Rc::new(webhooks(Part { core: 0, cores: 1, ..node.part.clone() }));
+        let api = s3_api(&auth, &settings, &configured, &node);
+        let administration = Rc::new(admin_api(&api, &settings, &node));
+        store.carry_with(administration.tiers.carrier());
+        let endpoint = Rc::clone(&api.objects.endpoint);
+        let providers = outgoing::client(&runtime, &node.errands, Service::IdentityProvider);
+        let tokens = Rc::new(TokenService {
+            runtime: runtime.clone(),
+            identities: identities.clone(),
+            auth: Rc::clone(&auth),
+            endpoint: Rc::clone(&endpoint),
+            verifier: openid::Verifier::new(runtime.clone(), providers),
+            directories: Rc::clone(&administration.directories),
+        });
+        let Node { health, metrics, admin, part, .. } = node;
         let inner = Inner {
-            settings: settings::Settings::new(store.clone(), identities.clone(), basis),
-            identities,
-            verifier,
-            directories: ldap::Client::new(runtime.clone(), node.lines),
-            errands: node.errands,
+            monitoring: Monitoring { auth: Rc::clone(&auth), health, metrics, admin },
+            events: Rc::clone(&api.events),
+            limit: Rc::clone(&api.limit),
+            replicator: Rc::clone(&administration.replicator),
+            api,
+            administration,
+            tokens,
             store,
             runtime,
-            gate,
-            policies: auth::Policies::default(),
-            scheme: configured.scheme,
-            public_url: configured.public_url,
+            identities,
+            settings,
+            auth,
+            endpoint,
+            audits,
+            reports,
             console: configured.console,
-            host_id: configured.host_id,
+            spool: configured.spool,
             patience: configured.patience,
             request_memory: request_memory::RequestMemory::new(configured.request_bytes),
-            spool: configured.spool,
-            throttle: configured.throttle,
-            requests_max: Cell::new(None),
-            domains: configured.domains,
-            trusted_proxies: configured.trusted_proxies,
             origins: RefCell::new(configured.origins),
-            health: node.health,
-            metrics: node.metrics,
-            admin: node.admin,
-            look: node.look,
             tally: Rc::default(),
-            onlookers,
-            audits: Rc::new(audits),
-            reports: Rc::new(reports),
-            events,
-            endpoints: RefCell::default(),
-            replicated: Cell::default(),
+            onlookers: Rc::new(Onlookers::new(part.node)),
             frost: frost::Frost::default(),
-            census: admin::census::Census::default(),
             sign_outs: console::SignOuts::default(),
-            key_derivation: Arc::default(),
         };
-        let server = Self { inner: Rc::new(inner) };
-        server.store().carry_with(server.carrier());
-        server
+        Self { inner: Rc::new(inner) }
+    }
+
+    pub(crate) fn notifier(&self) -> Rc<Notifier> {
+        Rc::clone(&self.inner.events)
+    }
+
+    pub(crate) fn replicator(&self) -> Rc<Replicator> {
+        Rc::clone(&self.inner.replicator)
+    }
+
+    pub(crate) fn site_replicator(&self) -> Rc<SiteReplicator> {
+        Rc::clone(&self.inner.administration.sites)
+    }
+
+    pub(crate) fn token_service(&self) -> Rc<TokenService> {
+        Rc::clone(&self.inner.tokens)
+    }
+
+    pub(crate) fn request_limit(&self) -> &RequestLimit {
+        &self.inner.limit
+    }
+
+    pub(crate) fn request_memory(&self) -> &request_memory::RequestMemory {
+        &self.inner.request_memory
     }
 
     pub fn identities(&self) -> &Identities {
@@ -326,8 +342,8 @@ impl Server {
             audits: self.inner.audits.sent(),
             reports: self.inner.reports.sent(),
             events: self.inner.events.targets.sent(),
-            endpoints: self.inner.endpoints.borrow().clone(),
-            replicated: self.inner.replicated.get(),
+            endpoints: self.inner.administration.endpoints.borrow().clone(),
+            replicated: self.inner.replicator.replicated.get(),
             windows: self.store().windows(),
             ..self.inner.tally.counts()
         }
@@ -339,22 +355,18 @@ impl Server {
     }
 
     pub(crate) fn is_trusted_proxy(&self, address: std::net::IpAddr) -> bool {
-        self.inner.trusted_proxies.contains(address)
+        self.inner.auth.trusted_proxies.contains(address)
     }
 
     fn store(&self) -> &Store {
         &self.inner.store
     }
 
-    fn region(&self) -> Option<Rc<str>> {
-        self.inner.gate.region()
-    }
-
     /// Applies changed settings.
     pub fn adjust(&self, adjustable: &Adjustable) {
-        self.inner.gate.set_region(adjustable.region.as_deref());
+        self.inner.auth.gate.set_region(adjustable.region.as_deref());
         self.inner.origins.replace(adjustable.origins.clone());
-        self.inner.requests_max.set(adjustable.requests_max);
+        self.inner.limit.requests_max.set(adjustable.requests_max);
         let (audits, deployment) = (Rc::clone(&self.inner.audits), self.store().deployment());
         audits.aim(&adjustable.audits);
         let audit: Option<Audit> = match audits.are_there() {
@@ -364,6 +376,101 @@ impl Server {
         self.inner.onlookers.audit(audit);
         self.inner.events.targets.aim(&adjustable.events);
         let targets = adjustable.audits.iter().chain(&adjustable.reports).chain(&adjustable.events);
-        self.inner.endpoints.replace(targets.map(|one| (one.name.clone(), one.origin())).collect());
+        self.inner
+            .administration
+            .endpoints
+            .replace(targets.map(|one| (one.name.clone(), one.origin())).collect());
+    }
+}
+
+fn authorizer(store: &Store, configured: &Settings) -> Authorizer {
+    let Settings { credentials, users, region, wrapping, basis, trusted_proxies, .. } =
+        configured.clone();
+    let root = credentials.access_key().to_owned();
+    let gate = auth::Gate::new(credentials, users, region, configured.takes_version_2);
+    store.wrap_with(wrapping.clone());
+    let identities = Identities::new(store.clone(), &root, gate.declared(), wrapping, basis);
+    Authorizer::new(store.clone(), identities, gate, configured.scheme, trusted_proxies)
+}
+
+fn s3_api(
+    auth: &Rc<Authorizer>,
+    settings: &settings::Settings,
+    configured: &Settings,
+    node: &Node,
+) -> S3Api {
+    let Settings { scheme, public_url, domains, host_id, throttle, spool, .. } = configured.clone();
+    let store = &auth.store;
+    let endpoint = Rc::new(Endpoint { scheme, public_url, domains, host_id });
+    let limit = Rc::new(RequestLimit { throttle, requests_max: Cell::new(None) });
+    let events = Rc::new(Notifier::new(
+        Rc::clone(auth),
+        Rc::clone(&endpoint),
+        settings.clone(),
+        Rc::clone(&node.look),
+        Webhooks::new(store.runtime().clone(), Rc::clone(&node.errands), node.part.clone()),
+        node.part.node.clone(),
+    ));
+    let replication =
+        Rc::new(ReplicationConfig { store: store.clone(), identities: auth.identities.clone() });
+    let buckets = Rc::new(BucketApi {
+        store: store.clone(),
+        auth: Rc::clone(auth),
+        events: Rc::clone(&events),
+        replication: Rc::clone(&replication),
+    });
+    let query = Rc::clone(&node.admin);
+    let objects = ObjectApi {
+        store: store.clone(),
+        auth: Rc::clone(auth),
+        events: Rc::clone(&events),
+        limit: Rc::clone(&limit),
+        endpoint,
+        spool,
+        storage_info: Box::new(move || query(admin::Question::StorageInfo)),
+    };
+    S3Api { auth: Rc::clone(auth), limit, events, replication, buckets, objects }
+}
+
+fn admin_api(api: &S3Api, settings: &settings::Settings, node: &Node) -> AdminApi {
+    let (store, identities) = (&api.auth.store, &api.auth.identities);
+    let client =
+        RemoteClient { runtime: store.runtime().clone(), errands: Rc::clone(&node.errands) };
+    let tiers =
+        Tiers { store: store.clone(), identities: identities.clone(), client: client.clone() };
+    let replicator = Replicator {
+        store: store.clone(),
+        identities: identities.clone(),
+        replication: Rc::clone(&api.replication),
+        client: client.clone(),
+        replicated: Cell::default(),
+    };
+    let sites = SiteReplicator {
+        store: store.clone(),
+        identities: identities.clone(),
+        auth: Rc::clone(&api.auth),
+        events: Rc::clone(&api.events),
+        buckets: Rc::clone(&api.buckets),
+        replication: Rc::clone(&api.replication),
+        client,
+    };
+    AdminApi {
+        store: store.clone(),
+        identities: identities.clone(),
+        auth: Rc::clone(&api.auth),
+        endpoint: Rc::clone(&api.objects.endpoint),
+        events: Rc::clone(&api.events),
+        buckets: Rc::clone(&api.buckets),
+        settings: settings.clone(),
+        tiers: Rc::new(tiers),
+        replicator: Rc::new(replicator),
+        sites: Rc::new(sites),
+        directories: Rc::new(ldap::Client::new(store.runtime().clone(), Rc::clone(&node.lines))),
+        errands: Rc::clone(&node.errands),
+        admin: Rc::clone(&node.admin),
+        look: Rc::clone(&node.look),
+        endpoints: RefCell::default(),
+        census: Census::default(),
+        key_derivation: Arc::default(),
     }
 }

@@ -172,13 +172,13 @@ pub(super) fn follow_rules(
     let (asking, own) = (store.clone(), seats.clone());
     let is_in_charge =
         async move || upkeep::has_first_that_answers(&asking, SYSTEM_SET, &own).await;
-    store.runtime().spawn(server.clone().follow_directory_forever(is_in_charge.clone()));
-    store.runtime().spawn(server.clone().keep_sites_forever(is_in_charge.clone()));
-    store.runtime().spawn(server.clone().replicate_forever(is_in_charge));
+    store.runtime().spawn(server.token_service().follow_directory_forever(is_in_charge.clone()));
+    store.runtime().spawn(server.site_replicator().keep_sites_forever(is_in_charge.clone()));
+    store.runtime().spawn(server.replicator().replicate_forever(is_in_charge));
     let adjusted = Rc::clone(adjusted);
     let pace = move || adjusted.borrow().expiry;
     let announce = async move |bucket: &str, deletion: &Deletion, deleted| {
-        server.announce_expiry(bucket, deletion, deleted).await;
+        server.notifier().announce_expiry(bucket, deletion, deleted).await;
     };
     store.runtime().spawn(expiry::expire_forever(store.clone(), seats, pace, announce));
 }

@@ -128,13 +128,12 @@ pub(super) fn serve_s3(
         },
         health: Box::new(health),
         metrics,
-        admin: Box::new(admin),
+        admin: Rc::new(admin),
         look: Rc::new(look),
         errands: errands::transport(runtime, config.authorities.clone()),
         lines: lines::dialer(config.authorities.clone()),
     };
-    let server =
-        s3::Server::new(store.clone(), runtime.clone().into(), config.settings.clone(), node);
+    let server = s3::Server::new(store.clone(), config.settings.clone(), node);
     if runtime.core() == CoreId(0) {
         runtime.spawn(store.wrap_anew_at_start());
         runtime.spawn(server.identities().clone().renew_keys_at_start());

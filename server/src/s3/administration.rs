@@ -5,17 +5,38 @@ mod bodies;
 mod buckets;
 mod identities;
 mod onlooking;
+mod remotes;
 mod services;
 mod settings;
 mod signed;
 mod walk;
 
+use crate::admin::NodeQueries;
+use crate::admin::census::Census;
+use crate::admin::onlooking::Look;
+use crate::identity::Identities;
+use crate::object::Store;
+use crate::outgoing::Transport;
+use crate::s3::auth::Authorizer;
+use crate::s3::bucket::BucketApi;
+use crate::s3::events::Notifier;
+use crate::s3::location::Endpoint;
+use crate::s3::replication::sender::Replicator;
+use crate::s3::sites::SiteReplicator;
+use crate::s3::tiers::Tiers;
+use crate::settings::Settings;
+use crate::sign_in::ldap;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
+use futures_util::lock::Mutex;
 use http::{HeaderMap, Method, Uri};
 use http_body::Body;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
 
 use super::Server;
 use super::answer::{self, Answer};
@@ -32,19 +53,36 @@ use crate::policy::Action;
 use bodies::Sent;
 use signed::Signed;
 
-impl Server {
-    /// Whether the request is for the admin API. In a virtual-host request the path is always an
-    /// object key.
-    pub(super) fn is_administration(&self, uri: &Uri, headers: &HeaderMap) -> bool {
-        admin::operation(uri.path()).is_some() && self.inner.domains.bucket(headers).is_none()
-    }
+/// The admin API of one core.
+pub(crate) struct AdminApi {
+    pub(crate) store: Store,
+    pub(crate) identities: Identities,
+    pub(crate) auth: Rc<Authorizer>,
+    pub(crate) endpoint: Rc<Endpoint>,
+    pub(crate) events: Rc<Notifier>,
+    pub(crate) buckets: Rc<BucketApi>,
+    pub(crate) settings: Settings,
+    pub(crate) tiers: Rc<Tiers>,
+    pub(crate) replicator: Rc<Replicator>,
+    pub(crate) sites: Rc<SiteReplicator>,
+    pub(crate) directories: Rc<ldap::Client>,
+    pub(crate) errands: Rc<dyn Transport>,
+    pub(crate) admin: NodeQueries,
+    pub(crate) look: Look,
+    /// The scheme and host of every webhook target, by name.
+    pub(crate) endpoints: RefCell<BTreeMap<String, String>>,
+    pub(crate) census: Census,
+    /// Held while a thread encrypts or decrypts the body of an admin call.
+    pub(crate) key_derivation: Arc<Mutex<()>>,
+}
 
-    pub(super) async fn administer<B: Body<Data = Bytes> + Unpin>(
-        &self,
+impl AdminApi {
+    pub(crate) async fn administer(
+        self: &Rc<Self>,
         (method, uri): (&Method, &Uri),
         (headers, body_sha256): (&HeaderMap, Option<&str>),
         arrival: Arrival,
-        body: &mut Incoming<'_, B>,
+        body: &mut Incoming<'_>,
         watch: &Watch,
     ) -> Result<Answer, Failure> {
         let asked = Asked::of(method.as_str(), uri.path());
@@ -84,7 +122,7 @@ impl Server {
             }
             Asked::Known(question) => {
                 asking.check(question.actions())?;
-                Ok(answer::json((self.inner.admin)(question).await?))
+                Ok(answer::json((self.admin)(question).await?))
             }
             Asked::OfUnset(unset) => {
                 asking.check(&[unset.action])?;
@@ -93,8 +131,8 @@ impl Server {
             }
             Asked::OfRebalance { starts } => {
                 asking.check(Question::Rebalance.actions())?;
-                match (self.store().has_grown(), starts) {
-                    (true, _) => Ok(answer::json((self.inner.admin)(Question::Rebalance).await?)),
+                match (self.store.has_grown(), starts) {
+                    (true, _) => Ok(answer::json((self.admin)(Question::Rebalance).await?)),
                     (false, true) => Err(Refusal::from(Reason::RebalanceNeedless).into()),
                     (false, false) => Err(Refusal::from(Reason::RebalanceNotStarted).into()),
                 }
@@ -111,11 +149,11 @@ impl Server {
             Asked::OfDegraded => {
                 asking.check(Question::Healing.actions())?;
                 let query = admin::degraded::Query::parse(&parameters(&target.query))?;
-                Ok(answer::json((self.inner.admin)(Question::Degraded(query)).await?))
+                Ok(answer::json((self.admin)(Question::Degraded(query)).await?))
             }
             Asked::OfPool => {
                 asking.check(Question::Pools.actions())?;
-                let all = (self.inner.admin)(Question::Pools).await?;
+                let all = (self.admin)(Question::Pools).await?;
                 Ok(answer::json(admin::pools::named(&all, &parameters(&target.query))?))
             }
             Asked::OfService => {
@@ -131,11 +169,11 @@ impl Server {
                     }
                 };
                 asking.check(question.actions())?;
-                Ok(answer::json((self.inner.admin)(question).await?))
+                Ok(answer::json((self.admin)(question).await?))
             }
             Asked::OfWalk => {
                 let asked = walk::asked(target, &body)?;
-                Ok(answer::json((self.inner.admin)(Question::Walk(asked)).await?))
+                Ok(answer::json((self.admin)(Question::Walk(asked)).await?))
             }
             Asked::OfSettings(call) => self.configure((call, &target.query, &body), secret).await,
             Asked::OfBuckets(call) => {
@@ -146,7 +184,7 @@ impl Server {
                 Box::pin(self.manage_targets(call, &target.query, &body)).await
             }
             Asked::OfSites(call) => {
-                Box::pin(self.manage_sites((call, &target.query, &body), &asking)).await
+                Box::pin(self.sites.manage_sites((call, &target.query, &body), &asking)).await
             }
             Asked::OfTiers(call) => Box::pin(self.manage_tiers(call, &target.query, &body)).await,
             Asked::OfProviders(call) => self.provide((call, &body), secret).await,
@@ -154,7 +192,7 @@ impl Server {
                 self.manage((call, &target.query, body), (&asking, secret), arrival.now_ms).await
             }
             Asked::OfMasterKeys(call) => {
-                let (identities, parameters) = (&self.inner.identities, parameters(&target.query));
+                let (identities, parameters) = (&self.identities, parameters(&target.query));
                 Ok(answer::json(call.run(identities, &asking, &parameters).await?))
             }
             Asked::OfAccount => {
@@ -172,7 +210,7 @@ impl Server {
         }
     }
 
-    pub(super) fn administrators_refusal(
+    pub(crate) fn administrators_refusal(
         &self,
         failure: &Failure,
         path: &str,
@@ -180,7 +218,7 @@ impl Server {
     ) -> Answer {
         let (code, message) = (failure.code.name(), &failure.message);
         tracing::debug!(path, request_id, code, %message);
-        let mut answer = answer::json(failure.json(path, request_id, &self.inner.host_id));
+        let mut answer = answer::json(failure.json(path, request_id, &self.endpoint.host_id));
         *answer.status_mut() = failure.code.status();
         answer
     }

@@ -259,7 +259,7 @@ impl<'a> ReadConditions<'a> {
     }
 
     /// In the order of RFC 9110, 13.2.2: a condition on ETags makes the one on dates moot.
-    pub(super) fn check(&self, info: &ObjectInfo) -> Verdict {
+    pub(crate) fn check(&self, info: &ObjectInfo) -> Verdict {
         let etag = info.etag.to_string();
         let modified = i64::try_from(info.modified_ms / 1000).unwrap_or(i64::MAX);
         let failed = match (self.matches, self.unmodified_since) {

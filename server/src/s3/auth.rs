@@ -4,6 +4,7 @@
 //! evaluates the policies. Handlers require an [`Authorized`], which no other code can construct.
 
 mod administrator;
+mod authorizer;
 mod bearer;
 mod claim;
 mod claimant;
@@ -43,6 +44,7 @@ use payload::SIGNED_CHUNKS;
 use users::Users;
 
 pub(super) use administrator::Administrator;
+pub(super) use authorizer::Authorizer;
 pub(super) use claimant::access_key_of_form;
 pub(super) use decision::{Admitted, Asker, Authorized, Policies, hide_absence};
 pub(super) use effect::DECISIONS_AT_ONCE;
@@ -232,7 +234,7 @@ impl Gate {
         Rc::clone(&self.users.declared)
     }
 
-    pub(super) fn region(&self) -> Option<Rc<str>> {
+    pub(crate) fn region(&self) -> Option<Rc<str>> {
         self.region.borrow().clone()
     }
 

@@ -1,5 +1,9 @@
 //! Handles requests to create, inspect, list and delete buckets.
 
+use crate::object::Store;
+use crate::s3::auth::Authorizer;
+use crate::s3::events::Notifier;
+use crate::s3::replication::config::ReplicationConfig;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -7,6 +11,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use http::header::{HeaderName, LOCATION};
 use http_body::Body;
+use std::rc::Rc;
 
 use super::answer::{self, Answer};
 use super::auth::{Admitted, Asker, Authorized, Need, parse_decimal};
@@ -30,8 +35,16 @@ const CREATED_IN: &str = "created-in";
 const LOCATION_BYTES_MAX: usize = 63;
 const ARN: HeaderName = HeaderName::from_static("x-amz-bucket-arn");
 
-impl Server {
-    pub(super) async fn list_buckets(
+/// The handlers of operations on buckets and their configuration.
+pub(crate) struct BucketApi {
+    pub(crate) store: Store,
+    pub(crate) auth: Rc<Authorizer>,
+    pub(crate) events: Rc<Notifier>,
+    pub(crate) replication: Rc<ReplicationConfig>,
+}
+
+impl BucketApi {
+    pub(crate) async fn list_buckets(
         &self,
         request: &Request,
         admitted: Admitted,
@@ -52,18 +65,18 @@ impl Server {
         let prefix = request.parameter("prefix").unwrap_or_default();
         let after = request.parameter("continuation-token").unwrap_or_default();
         let region = request.target.query.filled("bucket-region");
-        let mut buckets = match (region, self.region().as_deref()) {
+        let mut buckets = match (region, self.auth.region().as_deref()) {
             (Some(asked), Some(region)) if asked != region => Vec::new(),
-            _ => self.store().buckets().await?,
+            _ => self.store.buckets().await?,
         };
         buckets.retain(|bucket| bucket.name.starts_with(prefix) && *bucket.name > *after);
         buckets.sort_by(|one, other| one.name.cmp(&other.name));
         let limit = usize::try_from(limit).expect("small");
         let all = Need::of_service(Action::ListAllMyBuckets);
-        if let Err(refusal) = self.check(&asker, &all).await {
+        if let Err(refusal) = self.auth.check(&asker, &all).await {
             buckets = self.visible(&mut asker, buckets, limit).await?;
             // Users of a file have always been shown an empty list.
-            let is_declared = asker.user().is_some_and(|user| self.inner.gate.is_reserved(user));
+            let is_declared = asker.user().is_some_and(|user| self.auth.gate.is_reserved(user));
             let is_of_all = prefix.is_empty() && after.is_empty() && region.is_none();
             if buckets.is_empty() && is_of_all && !is_declared {
                 return Err(refusal);
@@ -82,7 +95,7 @@ impl Server {
     ) -> Result<Vec<Bucket>, Failure> {
         let mut visible = Vec::new();
         for bucket in buckets {
-            if self.may_see(asker, &bucket.name).await? {
+            if self.auth.may_see(asker, &bucket.name).await? {
                 visible.push(bucket);
             }
             if visible.len() > limit {
@@ -92,7 +105,7 @@ impl Server {
         Ok(visible)
     }
 
-    pub(super) async fn create_bucket<B: Body<Data = Bytes> + Unpin>(
+    pub(crate) async fn create_bucket<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         admitted: Admitted,
@@ -115,49 +128,50 @@ impl Server {
         if let Some(location) = &location {
             asker.set_location(location);
         }
-        self.check(&asker, &Need::of_bucket(Action::CreateBucket, name)).await?;
+        self.auth.check(&asker, &Need::of_bucket(Action::CreateBucket, name)).await?;
         if ownership.is_some() {
             let need = Need::of_bucket(Action::PutBucketOwnershipControls, name);
-            self.check(&asker, &need).await?;
+            self.auth.check(&asker, &need).await?;
         }
         if !tags.is_empty() {
-            self.check(&asker, &Need::of_bucket(Action::PutBucketTagging, name)).await?;
+            self.auth.check(&asker, &Need::of_bucket(Action::PutBucketTagging, name)).await?;
         }
         if lock.is_some() {
             for action in [Action::PutBucketObjectLockConfiguration, Action::PutBucketVersioning] {
-                self.check(&asker, &Need::of_bucket(action, name)).await?;
+                self.auth.check(&asker, &Need::of_bucket(action, name)).await?;
             }
         }
         self.check_location(location.as_deref())?;
         if ownership == Some(Ownership::BucketOwnerEnforced) && gives_to_others(&request.headers) {
             return Err(Failure::of(Code::InvalidBucketAcl));
         }
-        let is_site = self.is_site().await?;
-        if let Err(error) = self.store().create_bucket_with(name, lock).await {
+        let is_site = self.replication.is_site().await?;
+        if let Err(error) = self.store.create_bucket_with(name, lock).await {
             // To whom a bucket is nothing, it is somebody else's.
-            let is_others = error == Error::BucketExists && !self.may_see(&mut asker, name).await?;
+            let is_others =
+                error == Error::BucketExists && !self.auth.may_see(&mut asker, name).await?;
             return Err(if is_others {
                 Failure::of(Code::BucketAlreadyExists)
             } else {
                 error.into()
             });
         }
-        self.announce(request, Kind::BucketCreated, Version::default);
+        self.events.announce(request, Kind::BucketCreated, Version::default);
         // At a site it keeps versions before anybody is told that it is there.
         if is_site {
-            self.store().set_versioning(name, Versioning::Enabled, Exempt::default()).await?;
+            self.store.set_versioning(name, Versioning::Enabled, Exempt::default()).await?;
         }
         // Cut off in between, the bucket is there without: nobody was told that it has them.
         if !tags.is_empty() {
-            self.store().set_bucket_setting(name, BUCKET_TAGS, kept_of_bucket(&tags)).await?;
+            self.store.set_bucket_setting(name, BUCKET_TAGS, kept_of_bucket(&tags)).await?;
         }
         if let Some(location) = location.filter(|location| self.keeps_location(location)) {
             let kept = Some(Bytes::from(location));
-            self.store().set_bucket_setting(name, CREATED_IN, kept).await?;
+            self.store.set_bucket_setting(name, CREATED_IN, kept).await?;
         }
         if let Some(ownership) = ownership {
             let (setting, kept) = (Configuration::Ownership.setting(), ownership.document());
-            self.store().set_bucket_setting(name, setting, Some(Bytes::from(kept))).await?;
+            self.store.set_bucket_setting(name, setting, Some(Bytes::from(kept))).await?;
         }
         let mut answer = answer::empty(StatusCode::OK);
         answer::set(&mut answer, LOCATION, &format!("/{name}"));
@@ -169,23 +183,23 @@ impl Server {
     fn keeps_location(&self, location: &str) -> bool {
         let is_name = (1..=LOCATION_BYTES_MAX).contains(&location.len())
             && location.bytes().all(|byte| byte.is_ascii_graphic());
-        is_name && self.region().is_none()
+        is_name && self.auth.region().is_none()
     }
 
     /// `None` is S3's first region, where nobody named it.
     async fn region_of(&self, bucket: &str) -> Result<Option<String>, Failure> {
-        if let Some(own) = self.region() {
-            self.store().bucket(bucket).await?;
+        if let Some(own) = self.auth.region() {
+            self.store.bucket(bucket).await?;
             return Ok(Some(own.to_string()).filter(|own| own != DEFAULT_REGION));
         }
-        let created_in = self.store().bucket_setting(bucket, CREATED_IN).await?;
+        let created_in = self.store.bucket_setting(bucket, CREATED_IN).await?;
         Ok(created_in.map(|region| String::from_utf8_lossy(&region).into_owned()))
     }
 
     /// A client may name a region; where none is configured, any will do.
     fn check_location(&self, stated: Option<&str>) -> Result<(), Failure> {
         let stated = stated.unwrap_or_default();
-        let is_served = match self.region().as_deref() {
+        let is_served = match self.auth.region().as_deref() {
             None => true,
             Some(region) => stated.is_empty() || stated == region,
         };
@@ -199,7 +213,7 @@ impl Server {
         .with("LocationConstraint", stated))
     }
 
-    pub(super) async fn head_bucket(
+    pub(crate) async fn head_bucket(
         &self,
         request: &Request,
         _authorized: Authorized,
@@ -212,39 +226,40 @@ impl Server {
         Ok(answer)
     }
 
-    pub(super) async fn delete_bucket(
+    pub(crate) async fn delete_bucket(
         &self,
         request: &Request,
         authorized: Authorized,
     ) -> Result<Answer, Failure> {
         let name = request.bucket();
-        let removed = |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
-        self.await_removals_at_sites(name).await?;
+        let removed =
+            |deletion: &_, deleted| self.events.announce_deletion(request, deletion, deleted);
+        self.replication.await_removals_at_sites(name).await?;
         let deleted = match is_forced(&request.headers)? {
             true => {
-                self.refuse_force(name, Code::MethodNotAllowed).await?;
+                self.auth.refuse_force(name, Code::MethodNotAllowed).await?;
                 let asker = authorized.asker();
-                let forced = self.begin_forced(&asker, name).await?;
-                let may_remove = async |it: &Deletion| self.may_remove(&forced, it).await;
-                let deleting = self.store().delete_bucket_whole(name, &may_remove, &removed);
+                let forced = self.auth.begin_forced(&asker, name).await?;
+                let may_remove = async |it: &Deletion| self.auth.may_remove(&forced, it).await;
+                let deleting = self.store.delete_bucket_whole(name, &may_remove, &removed);
                 let deleted = Box::pin(deleting).await;
                 if deleted == Err(Error::BucketNotEmpty) {
                     forced.outcome()?;
                 }
                 deleted
             }
-            false => self.store().delete_bucket(name).await,
+            false => self.store.delete_bucket(name).await,
         };
         match deleted {
             Ok(()) => {
-                self.announce(request, Kind::BucketRemoved, Version::default);
-                self.forget_targets(name).await;
-                self.outlast_rules(request).await;
+                self.events.announce(request, Kind::BucketRemoved, Version::default);
+                self.replication.forget_targets(name).await;
+                self.events.outlast_rules(request).await;
                 Ok(answer::empty(StatusCode::NO_CONTENT))
             }
             // What is left there may show in no list of objects.
             Err(Error::BucketNotEmpty)
-                if self.store().bucket(name).await?.versioning != Versioning::Unset =>
+                if self.store.bucket(name).await?.versioning != Versioning::Unset =>
             {
                 let text = "The bucket you tried to delete is not empty. You must delete all versions in \
                             the bucket.";
@@ -254,7 +269,7 @@ impl Server {
         }
     }
 
-    pub(super) async fn bucket_location(
+    pub(crate) async fn bucket_location(
         &self,
         request: &Request,
         _authorized: Authorized,

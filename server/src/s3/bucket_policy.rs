@@ -4,6 +4,7 @@
 //! Where S3 and MinIO respond differently to a PUT, MinIO's clients (`mc`, its consoles and SDKs)
 //! get MinIO's response. Authorization and the meaning of a policy never depend on the client.
 
+use crate::s3::bucket::BucketApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -28,20 +29,20 @@ pub(super) const POLICY: &str = "policy";
 /// Longest policy with its white space.
 const BODY_BYTES_MAX: usize = 128 << 10;
 
-impl Server {
-    pub(super) async fn get_bucket_policy(
+impl BucketApi {
+    pub(crate) async fn get_bucket_policy(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
-        let kept = self.store().bucket_setting(request.bucket(), POLICY).await?;
+        let kept = self.store.bucket_setting(request.bucket(), POLICY).await?;
         let kept = kept.ok_or_else(|| Failure::of(Code::NoSuchBucketPolicy))?;
         let mut answer = answer::text(String::from_utf8_lossy(&kept).into_owned());
         answer::set(&mut answer, CONTENT_TYPE, "application/json");
         Ok(answer)
     }
 
-    pub(super) async fn put_bucket_policy<B: Body<Data = Bytes> + Unpin>(
+    pub(crate) async fn put_bucket_policy<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -61,13 +62,13 @@ impl Server {
     /// Sets a policy as MinIO does. A document without statements deletes the policy, which is how
     /// consoles make a bucket private. Errors give their cause in Message, the only field that
     /// these clients show.
-    pub(super) async fn set_policy_as_minio(
+    pub(crate) async fn set_policy_as_minio(
         &self,
         bucket: &str,
         text: Bytes,
     ) -> Result<(), Failure> {
         if has_no_statements(&text) {
-            return Ok(self.store().set_bucket_setting(bucket, POLICY, None).await?);
+            return Ok(self.store.set_bucket_setting(bucket, POLICY, None).await?);
         }
         self.set_policy(bucket, text).await.map_err(|mut failure| {
             if let Some(reason) = failure.detail("Reason") {
@@ -79,7 +80,7 @@ impl Server {
 
     /// Puts a bucket under the policy that a document is.
     async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), Failure> {
-        self.store().bucket(bucket).await?;
+        self.store.bucket(bucket).await?;
         let malformed = |flaw: Flaw| {
             let reason = format!("The policy is not valid: {}.", flaw.reason);
             let text = flaw.summary.unwrap_or_else(|| reason.clone());
@@ -92,31 +93,31 @@ impl Server {
             return Err(too_large(POLICY_BYTES_MAX, "without"));
         }
         let policy = Policy::accept(&text, Home::Bucket(bucket)).map_err(malformed)?;
-        if policy.is_public() && self.public_access(bucket).await?.blocks_policy {
+        if policy.is_public() && self.auth.public_access(bucket).await?.blocks_policy {
             let text = "The bucket's public access block does not allow public policies.";
             return Err(Failure::new(Code::AccessDenied, text));
         }
         // Nodes of earlier releases count the white space.
         let text = if text.len() > POLICY_BYTES_MAX { compact(&text).collect() } else { text };
-        Ok(self.store().set_bucket_setting(bucket, POLICY, Some(text)).await?)
+        Ok(self.store.set_bucket_setting(bucket, POLICY, Some(text)).await?)
     }
 
-    pub(super) async fn delete_bucket_policy(
+    pub(crate) async fn delete_bucket_policy(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
-        self.store().set_bucket_setting(request.bucket(), POLICY, None).await?;
+        self.store.set_bucket_setting(request.bucket(), POLICY, None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 
-    pub(super) async fn bucket_policy_status(
+    pub(crate) async fn bucket_policy_status(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
         let bucket = request.bucket();
-        let is_public = match self.store().bucket_setting(bucket, POLICY).await? {
+        let is_public = match self.store.bucket_setting(bucket, POLICY).await? {
             None => false,
             // One that is not understood allows nothing.
             Some(text) => {

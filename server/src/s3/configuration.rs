@@ -1,6 +1,8 @@
 //! Handles bucket configuration documents: CORS rules, the public access block and ownership
 //! controls. A document is validated before it is stored, and returned in S3's format.
 
+use crate::s3::auth::Authorizer;
+use crate::s3::bucket::BucketApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -79,19 +81,19 @@ impl Configuration {
     }
 }
 
-impl Server {
-    pub(super) async fn get_configuration(
+impl BucketApi {
+    pub(crate) async fn get_configuration(
         &self,
         request: &Request,
         _authorized: Authorized,
         which: Configuration,
     ) -> Result<Answer, Failure> {
-        let kept = self.store().bucket_setting(request.bucket(), which.setting()).await?;
+        let kept = self.store.bucket_setting(request.bucket(), which.setting()).await?;
         let kept = kept.ok_or_else(|| which.missing())?;
         Ok(answer::xml(String::from_utf8_lossy(&kept).into_owned()))
     }
 
-    pub(super) async fn put_configuration<B: Body<Data = Bytes> + Unpin>(
+    pub(crate) async fn put_configuration<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -105,31 +107,33 @@ impl Server {
     }
 
     /// Validates and stores a configuration document.
-    pub(super) async fn configure_bucket(
+    pub(crate) async fn configure_bucket(
         &self,
         bucket: &str,
         which: Configuration,
         document: &[u8],
     ) -> Result<(), Failure> {
-        self.store().bucket(bucket).await?;
+        self.store.bucket(bucket).await?;
         let kept = Bytes::from(which.understood(document)?);
-        Ok(self.store().set_bucket_setting(bucket, which.setting(), Some(kept)).await?)
+        Ok(self.store.set_bucket_setting(bucket, which.setting(), Some(kept)).await?)
     }
 
-    pub(super) async fn delete_configuration(
+    pub(crate) async fn delete_configuration(
         &self,
         request: &Request,
         _authorized: Authorized,
         which: Configuration,
     ) -> Result<Answer, Failure> {
-        self.store().set_bucket_setting(request.bucket(), which.setting(), None).await?;
+        self.store.set_bucket_setting(request.bucket(), which.setting(), None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
+}
 
+impl Authorizer {
     /// Nothing is blocked where nothing is set.
-    pub(super) async fn public_access(&self, bucket: &str) -> Result<PublicAccess, Failure> {
+    pub(crate) async fn public_access(&self, bucket: &str) -> Result<PublicAccess, Failure> {
         let which = Configuration::PublicAccess;
-        match self.store().bucket_setting(bucket, which.setting()).await? {
+        match self.store.bucket_setting(bucket, which.setting()).await? {
             None => Ok(PublicAccess::default()),
             Some(kept) => PublicAccess::parse(&kept).map_err(|_| which.unreadable()),
         }
@@ -137,13 +141,13 @@ impl Server {
 
     pub(super) async fn ownership(&self, bucket: &str) -> Result<Option<Ownership>, Failure> {
         let which = Configuration::Ownership;
-        let kept = self.store().bucket_setting(bucket, which.setting()).await?;
+        let kept = self.store.bucket_setting(bucket, which.setting()).await?;
         kept.map(|kept| Ownership::parse(&kept).map_err(|_| which.unreadable())).transpose()
     }
 
     /// Rejects an unknown canned ACL, or one that grants access to others in a bucket that forbids
     /// it.
-    pub(super) async fn check_acl(&self, bucket: &str, headers: &HeaderMap) -> Result<(), Failure> {
+    pub(crate) async fn check_acl(&self, bucket: &str, headers: &HeaderMap) -> Result<(), Failure> {
         let Some(acl) = headers.get("x-amz-acl") else { return Ok(()) };
         let acl = acl.to_str().unwrap_or_default();
         if matches!(acl, "private" | "bucket-owner-full-control") {

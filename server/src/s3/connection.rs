@@ -54,7 +54,8 @@ impl Server {
             // Now, and not when the future is first polled: hyper may read on before that.
             watch.request_begins();
             let watch = &watch;
-            async move { Ok::<_, Infallible>(self.respond(request, peer, watch).await) }
+            let (parts, mut body) = request.into_parts();
+            async move { Ok::<_, Infallible>(self.respond(parts, &mut body, peer, watch).await) }
         });
         let store = self.store().clone();
         let seen = Seen {

@@ -101,7 +101,7 @@ impl Server {
         watch: &Rc<Watch>,
     ) -> Reply {
         let (head, mut body) = request.into_parts();
-        let arrival = self.arrival(&head, peer);
+        let arrival = self.inner.auth.arrival(&head, peer);
         watch.comes_from(arrival.peer);
         let work = async {
             let visit = Visit {
@@ -158,7 +158,7 @@ impl Server {
         if !is_meant {
             return None;
         }
-        let url = site.url_of_console(self.inner.scheme, &host(headers)?)?;
+        let url = site.url_of_console(self.inner.endpoint.scheme, &host(headers)?)?;
         let mut answer = answer::empty(StatusCode::TEMPORARY_REDIRECT);
         answer::set(&mut answer, LOCATION, &format!("{url}{}", uri.path_and_query()?));
         Some(answer)
@@ -258,17 +258,17 @@ impl Visit {
         }
         let span_ms = self.number("seconds")?.saturating_mul(1000);
         let from_ms = self.arrival.now_ms.saturating_sub(span_ms);
-        let metrics = (self.server.inner.metrics.page)(MetricsPage::Cluster).await;
+        let metrics = (self.server.inner.monitoring.metrics.page)(MetricsPage::Cluster).await;
         let samples = self.console.history.borrow().since(from_ms);
         Ok(reply::json(&json!({ "metrics": metrics, "samples": samples })))
     }
 
     fn url_of_s3(&self) -> Result<String, Failure> {
-        if let Some(url) = self.server.public_url() {
+        if let Some(url) = self.server.inner.endpoint.public_url() {
             return Ok(url.to_owned());
         }
         let host = host(&self.head.headers).ok_or_else(|| unclear("host"))?;
-        Ok(self.console.site.url_of_s3(self.server.inner.scheme, &host))
+        Ok(self.console.site.url_of_s3(self.server.inner.endpoint.scheme, &host))
     }
 
     async fn read(&self, body: &mut Incoming, bytes_max: usize) -> Result<Bytes, Failure> {

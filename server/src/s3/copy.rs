@@ -2,6 +2,7 @@
 //!
 //! The copy reads a single version of the source, so concurrent writes to its key are not visible.
 
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -37,8 +38,8 @@ pub(super) struct Origin {
     version: Option<VersionName>,
 }
 
-impl Server {
-    pub(super) async fn copy_object(
+impl ObjectApi {
+    pub(crate) async fn copy_object(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -57,8 +58,8 @@ impl Server {
         let (info, body) = self.open(&authorized, origin, headers, None).await?;
         if !replaces_tags && !info.tags.is_empty() {
             let (asker, target) = (authorized.asker(), (request.bucket(), &request.key()[..]));
-            self.check(&asker, &of_copied_tags(request)).await?;
-            self.check_write(&asker, target, headers, &info.tags).await?;
+            self.auth.check(&asker, &of_copied_tags(request)).await?;
+            self.auth.check_write(&asker, target, headers, &info.tags).await?;
         }
         // A former version of itself becomes the current one.
         let is_same = is_same && origin.version.is_none();
@@ -93,7 +94,7 @@ impl Server {
         let mut copied = Copied::new(body, kept.unwrap_or(Algorithm::DEFAULT));
         let written = store.put_annexed(put, annex, &mut copied).await;
         let written = written.map_err(|error| copied.cause(error))?;
-        self.announce(request, Kind::Copy, || {
+        self.events.announce(request, Kind::Copy, || {
             Version::written(&written, metadata().unwrap_or_default())
         });
         let mut answer = self.copied("CopyObjectResult", &written, &info);
@@ -103,7 +104,7 @@ impl Server {
         Ok(answer)
     }
 
-    pub(super) async fn copy_part(
+    pub(crate) async fn copy_part(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -111,7 +112,7 @@ impl Server {
         let number = part_number(request.parameter("partNumber").unwrap_or_default())?;
         let range = request.header("x-amz-copy-source-range").map(parse_range).transpose()?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
-        let upload = self.store().upload(bucket, key, id).await?;
+        let upload = self.store.upload(bucket, key, id).await?;
         let (info, body) =
             self.open(&authorized, request.origin(), &request.headers, range).await?;
         let size = range.map_or(info.size, |span| span.end - span.start);
@@ -195,7 +196,7 @@ impl Server {
 
     fn copied(&self, root: &'static str, written: &Written, source: &ObjectInfo) -> Answer {
         let mut xml = Writer::s3(root);
-        xml.text("LastModified", &date::iso(self.inner.runtime.wall().0));
+        xml.text("LastModified", &date::iso(self.store.runtime().wall().0));
         xml.text("ETag", &format!("\"{}\"", written.etag));
         for one in &written.checksums {
             let text = checksum::text(one, written.etag.parts);

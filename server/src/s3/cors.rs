@@ -91,7 +91,7 @@ impl Rule {
         parsed.check().map(|()| parsed)
     }
 
-    fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         if self.origins.is_empty() || self.methods.is_empty() {
             return Err(malformed("a rule needs an AllowedOrigin and an AllowedMethod"));
         }

@@ -1,6 +1,7 @@
 //! Handles DeleteObjects, with up to 1,000 keys and one result per key, and force deletes of a
 //! whole bucket or prefix.
 
+use crate::s3::object::ObjectApi;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -54,12 +55,12 @@ struct Entry {
     deletion: Result<Deletion, Failure>,
 }
 
-impl Server {
-    pub(super) async fn delete_objects<B: Body<Data = Bytes> + Unpin>(
+impl ObjectApi {
+    pub(crate) async fn delete_objects(
         &self,
         request: &Request,
         admitted: Admitted,
-        body: &mut Incoming<'_, B>,
+        body: &mut Incoming<'_>,
         watch: &Watch,
     ) -> Result<Answer, Failure> {
         let Admitted { asker, payload } = admitted;
@@ -75,7 +76,7 @@ impl Server {
         let mut deletions = Deletions::parse(&document)?;
         for (index, entry) in deletions.entries.iter_mut().enumerate() {
             if index % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !asker.is_root() {
-                self.inner.runtime.sleep(Duration::ZERO).await;
+                self.store.runtime().sleep(Duration::ZERO).await;
             }
             entry.allow(self.check_entry(&asker, request.bucket(), entry).await);
             if let Ok(deletion) = &mut entry.deletion {
@@ -99,9 +100,9 @@ impl Server {
     /// Each entry is a deletion of its own, and one with a condition a look at the object as well.
     async fn check_entry(&self, asker: &Asker, bucket: &str, entry: &Entry) -> Result<(), Failure> {
         let (key, version) = (entry.key.as_bytes(), entry.version.as_deref());
-        self.check(asker, &Need::of_version(DELETE, bucket, key, version)).await?;
+        self.auth.check(asker, &Need::of_version(DELETE, bucket, key, version)).await?;
         if !entry.is_unconditional() {
-            self.check(asker, &Need::of_version(GET, bucket, key, version)).await?;
+            self.auth.check(asker, &Need::of_version(GET, bucket, key, version)).await?;
         }
         Ok(())
     }
@@ -115,13 +116,12 @@ impl Server {
     ) -> Result<Vec<Result<Deleted, Failure>>, Failure> {
         let valid: Vec<Deletion> =
             entries.iter().filter_map(|entry| entry.deletion.clone().ok()).collect();
-        let removed = |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
+        let removed =
+            |deletion: &_, deleted| self.events.announce_deletion(request, deletion, deleted);
         // A sender who may delete none of the keys does not learn whether the bucket exists.
         let mut done = match valid.is_empty() && !asker.is_root() {
             true => Vec::new().into_iter(),
-            false => {
-                self.store().delete_many(request.bucket(), &valid, &removed).await?.into_iter()
-            }
+            false => self.store.delete_many(request.bucket(), &valid, &removed).await?.into_iter(),
         };
         let outcome = |entry: &Entry| {
             let deletion = entry.deletion.clone()?;

@@ -3,6 +3,8 @@
 //! Invariants: an encryption header is either honoured or rejected. An SSE-C key is accepted only
 //! over HTTPS and never appears in a response.
 
+use crate::s3::bucket::BucketApi;
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -61,11 +63,11 @@ pub(super) fn is_spoken_of(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| name.as_str().starts_with(ALGORITHM))
 }
 
-impl Server {
+impl ObjectApi {
     /// Returns a store handle that encrypts an object or part as these headers request.
     pub(super) fn store_to_write(&self, headers: &HeaderMap) -> Result<Store, Failure> {
         if !is_spoken_of(headers) {
-            return Ok(self.store().clone());
+            return Ok(self.store.clone());
         }
         match (of_server(headers)?, self.of_customer(headers, CUSTOMER)?) {
             (Some(_), Some(_)) => {
@@ -73,25 +75,25 @@ impl Server {
                             method specified";
                 Err(Failure::new(Code::InvalidArgument, text))
             }
-            (one, other) => Ok(self.store().under(one.or(other))),
+            (one, other) => Ok(self.store.under(one.or(other))),
         }
     }
 
     /// Returns a store handle for reading an object with these encryption headers.
     pub(super) fn store_to_read(&self, headers: &HeaderMap) -> Result<Store, Failure> {
         if !is_spoken_of(headers) {
-            return Ok(self.store().clone());
+            return Ok(self.store.clone());
         }
         if of_server(headers)?.is_some() {
             let text = "x-amz-server-side-encryption header is not supported for this operation.";
             return Err(Failure::new(Code::InvalidArgument, text));
         }
-        Ok(self.store().under(self.of_customer(headers, CUSTOMER)?))
+        Ok(self.store.under(self.of_customer(headers, CUSTOMER)?))
     }
 
     /// Returns a store handle for reading a copy source with these encryption headers.
     pub(super) fn store_to_copy_from(&self, headers: &HeaderMap) -> Result<Store, Failure> {
-        Ok(self.store().under(self.of_customer(headers, CUSTOMER_OF_SOURCE)?))
+        Ok(self.store.under(self.of_customer(headers, CUSTOMER_OF_SOURCE)?))
     }
 
     /// No failure repeats a value: any of them may be the key.
@@ -105,7 +107,7 @@ impl Server {
             let who = "Requests specifying Server Side Encryption with Customer provided keys";
             Failure::new(code, format!("{who} must {what}."))
         };
-        if self.inner.scheme != "https" {
+        if self.endpoint.scheme != "https" {
             return Err(must(Code::InvalidRequest, "be made over a secure connection"));
         }
         if algorithm != Some(AES) {
@@ -128,39 +130,41 @@ impl Server {
         }
         Ok(Some(Asked::Customer(key)))
     }
+}
 
-    pub(super) async fn get_encryption(
+impl BucketApi {
+    pub(crate) async fn get_encryption(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
-        let bucket = self.store().bucket(request.bucket()).await?;
+        let bucket = self.store.bucket(request.bucket()).await?;
         let none = || Failure::of(Code::ServerSideEncryptionConfigurationNotFound);
         Ok(answer::xml(self.encryption_document(&bucket).await?.ok_or_else(none)?))
     }
 
-    pub(super) async fn encryption_document(
+    pub(crate) async fn encryption_document(
         &self,
         bucket: &Bucket,
     ) -> object::Result<Option<String>> {
-        let blocks = self.store().blocks_customer_keys(&bucket.name).await?;
+        let blocks = self.store.blocks_customer_keys(&bucket.name).await?;
         let default = bucket.encryption.as_ref();
         Ok((default.is_some() || blocks.is_some()).then(|| write(default, blocks)))
     }
 
     /// Replaces the default encryption and the blocked types.
-    pub(super) async fn set_encryption(
+    pub(crate) async fn set_encryption(
         &self,
         bucket: &str,
         document: &[u8],
     ) -> Result<(), Failure> {
         let (default, blocks) = parse(document)?;
         self.set_default(bucket, default).await?;
-        Ok(self.store().block_customer_keys(bucket, blocks).await?)
+        Ok(self.store.block_customer_keys(bucket, blocks).await?)
     }
 
     /// Sites share the default encryption, and not the blocked types.
-    pub(super) async fn set_shared_encryption(
+    pub(crate) async fn set_shared_encryption(
         &self,
         bucket: &str,
         document: &[u8],
@@ -175,16 +179,16 @@ impl Server {
     ) -> Result<(), Failure> {
         let named = default.as_ref().and_then(|default| default.master_key.clone());
         let named = named.as_deref().filter(|named| !named.is_empty()).map(name_in);
-        Ok(self.store().set_encryption(bucket, default, named).await?)
+        Ok(self.store.set_encryption(bucket, default, named).await?)
     }
 
-    pub(super) async fn delete_encryption(
+    pub(crate) async fn delete_encryption(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
-        self.store().set_encryption(request.bucket(), None, None).await?;
-        self.store().block_customer_keys(request.bucket(), None).await?;
+        self.store.set_encryption(request.bucket(), None, None).await?;
+        self.store.block_customer_keys(request.bucket(), None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 }

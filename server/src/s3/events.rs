@@ -7,6 +7,11 @@ mod configuration;
 mod listening;
 mod rules;
 
+use crate::admin::onlooking::Look;
+use crate::object::Store;
+use crate::s3::auth::Authorizer;
+use crate::s3::location::Endpoint;
+use crate::settings::Settings;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -33,7 +38,12 @@ use rules::Rules;
 const AGENT_OF_EXPIRY: &str = "Internal: [ILM-Expiry]";
 
 /// The event notification state of one core.
-pub(super) struct Events {
+pub(crate) struct Notifier {
+    store: Store,
+    auth: Rc<Authorizer>,
+    endpoint: Rc<Endpoint>,
+    settings: Settings,
+    look: Look,
     pub(super) targets: Webhooks,
     pub(super) listeners: Rc<Listeners>,
     /// By bucket.
@@ -44,10 +54,29 @@ pub(super) struct Events {
     node: String,
 }
 
-impl Events {
-    pub(super) fn new(targets: Webhooks, node: String) -> Self {
+impl Notifier {
+    pub(super) fn new(
+        auth: Rc<Authorizer>,
+        endpoint: Rc<Endpoint>,
+        settings: Settings,
+        look: Look,
+        targets: Webhooks,
+        node: String,
+    ) -> Self {
         let (listeners, rules, sequencer, listening) = Default::default();
-        Self { targets, listeners, rules, sequencer, listening, node }
+        Self {
+            store: auth.store.clone(),
+            auth,
+            endpoint,
+            settings,
+            look,
+            targets,
+            listeners,
+            rules,
+            sequencer,
+            listening,
+            node,
+        }
     }
 }
 
@@ -69,12 +98,12 @@ impl Occasion {
 /// What happened, in which bucket, to which key.
 type What<'a> = (Kind, &'a str, &'a [u8]);
 
-impl Server {
+impl Notifier {
     /// Whether [`Self::learn_rules`] has anything to do for a request.
-    pub(super) fn needs_rules(&self, request: &Request) -> bool {
+    pub(crate) fn needs_rules(&self, request: &Request) -> bool {
         use Operation as O;
-        let has_targets = self.inner.events.targets.are_there();
-        let may_have_targets = has_targets || self.inner.settings.are_unread();
+        let has_targets = self.targets.are_there();
+        let may_have_targets = has_targets || self.settings.are_unread();
         match request.operation {
             // These can do without the drives that have the settings, and wait for them only at a start.
             O::GetObject | O::HeadObject => has_targets,
@@ -83,13 +112,13 @@ impl Server {
         }
     }
 
-    pub(super) async fn learn_rules(
-        &self,
+    pub(crate) async fn learn_rules(
+        self: &Rc<Self>,
         occasion: &mut Occasion,
         bucket: &str,
     ) -> Result<(), Failure> {
-        self.inner.settings.await_first_look().await;
-        if self.inner.events.targets.are_there() {
+        self.settings.await_first_look().await;
+        if self.targets.are_there() {
             occasion.rules = match Box::pin(self.recent_rules(bucket)).await {
                 // The operation reports that, once it is authorised.
                 Err(failure) if failure.code == Code::NoSuchBucket => None,
@@ -100,7 +129,7 @@ impl Server {
     }
 
     /// Publishes an event for the request's object or bucket.
-    pub(super) fn announce(
+    pub(crate) fn announce(
         &self,
         request: &Request,
         kind: Kind,
@@ -109,7 +138,7 @@ impl Server {
         self.announce_of((&request.occasion, &request.headers), what(request, kind), version);
     }
 
-    pub(super) fn announce_of(
+    pub(crate) fn announce_of(
         &self,
         (occasion, headers): (&Occasion, &HeaderMap),
         what: What<'_>,
@@ -120,7 +149,7 @@ impl Server {
         }
     }
 
-    pub(super) fn announce_deletion(
+    pub(crate) fn announce_deletion(
         &self,
         request: &Request,
         deletion: &Deletion,
@@ -136,14 +165,14 @@ impl Server {
 
     /// Publishes an event for a version that the request has not read. If it is unreadable, the
     /// event carries only its name.
-    pub(super) async fn announce_unread(
+    pub(crate) async fn announce_unread(
         &self,
         request: &Request,
         kind: Kind,
         name: Option<VersionName>,
     ) {
         if self.is_wanted(&request.occasion, what(request, kind)) {
-            let info = Box::pin(self.store().head(request.bucket(), request.key(), name)).await;
+            let info = Box::pin(self.store.head(request.bucket(), request.key(), name)).await;
             self.announce(request, kind, || {
                 info.as_ref().map_or(Version::named(name), Version::read)
             });
@@ -152,10 +181,10 @@ impl Server {
 
     /// Publishes a completed multipart upload, with its metadata unless the object was already
     /// replaced.
-    pub(super) async fn announce_completion(&self, request: &Request, written: &Written) {
+    pub(crate) async fn announce_completion(&self, request: &Request, written: &Written) {
         let kind = Kind::CompleteUpload;
         if self.is_wanted(&request.occasion, what(request, kind)) {
-            let info = self.store().head(request.bucket(), request.key(), written.name);
+            let info = self.store.head(request.bucket(), request.key(), written.name);
             let info = Box::pin(info).await.ok().filter(|info| info.etag == written.etag);
             let metadata = info.map(|info| info.metadata).unwrap_or_default();
             self.announce(request, kind, || Version::written(written, metadata));
@@ -163,7 +192,12 @@ impl Server {
     }
 
     /// Publishes a deletion by a lifecycle rule.
-    pub async fn announce_expiry(&self, bucket: &str, deletion: &Deletion, deleted: Deleted) {
+    pub async fn announce_expiry(
+        self: &Rc<Self>,
+        bucket: &str,
+        deletion: &Deletion,
+        deleted: Deleted,
+    ) {
         let mut occasion = Occasion::default();
         if let Err(failure) = self.learn_rules(&mut occasion, bucket).await {
             tracing::warn!(
@@ -174,17 +208,17 @@ impl Server {
         }
         let what = (Kind::of_deletion(deletion, deleted), bucket, &deletion.key[..]);
         if self.is_wanted(&occasion, what) {
-            let host = self.inner.events.node.clone();
+            let host = self.node.clone();
             let cause = Cause { host, agent: AGENT_OF_EXPIRY, ..Cause::default() };
             self.send_event(&occasion, what, Version::named(deleted.version), cause);
         }
     }
 
-    pub(super) fn is_wanted(&self, occasion: &Occasion, (kind, bucket, key): What<'_>) -> bool {
-        let listeners = &self.inner.events.listeners;
+    pub(crate) fn is_wanted(&self, occasion: &Occasion, (kind, bucket, key): What<'_>) -> bool {
+        let listeners = &self.listeners;
         let has_target =
             |rules: &Rules| !rules.targets(kind, &String::from_utf8_lossy(key)).is_empty();
-        (listeners.are_there() && listeners.want(self.inner.runtime.now(), kind, bucket))
+        (listeners.are_there() && listeners.want(self.store.runtime().now(), kind, bucket))
             || occasion.rules.as_deref().is_some_and(has_target)
     }
 
@@ -193,7 +227,7 @@ impl Server {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
         Cause {
             user: match identity {
-                Identity::Root => self.inner.identities.root(),
+                Identity::Root => self.auth.identities.root(),
                 Identity::User(subject) => &subject.name,
                 Identity::Anonymous => "",
             },
@@ -201,9 +235,9 @@ impl Server {
             agent: header("user-agent").unwrap_or_default(),
             request_id: format!("{request_id:016X}"),
             // Receivers fetch objects from there, so no client has a say in it.
-            endpoint: match self.public_url() {
+            endpoint: match self.endpoint.public_url() {
                 Some(url) => url.to_owned(),
-                None => format!("{}://{}", self.inner.scheme, self.inner.events.node),
+                None => format!("{}://{}", self.endpoint.scheme, self.node),
             },
             range: header("range"),
         }
@@ -216,11 +250,11 @@ impl Server {
         version: Version,
         cause: Cause<'_>,
     ) {
-        let Events { targets, listeners, sequencer, .. } = &self.inner.events;
-        let (now, at_ms) = (self.inner.runtime.now(), self.inner.runtime.wall().0);
+        let Self { targets, listeners, sequencer, .. } = self;
+        let (now, at_ms) = (self.store.runtime().now(), self.store.runtime().wall().0);
         // In nanoseconds, as MinIO's are.
         sequencer.set((sequencer.get() + 1).max(at_ms * 1_000_000));
-        let (key, region) = (String::from_utf8_lossy(key), self.region());
+        let (key, region) = (String::from_utf8_lossy(key), self.auth.region());
         let event = Event {
             kind,
             bucket,
@@ -230,8 +264,8 @@ impl Server {
             at_ms,
             sequencer: sequencer.get(),
             region: region.as_deref().unwrap_or_default(),
-            deployment: self.store().deployment(),
-            host_id: &self.inner.host_id,
+            deployment: self.store.deployment(),
+            host_id: &self.endpoint.host_id,
         };
         if listeners.want(now, kind, bucket) {
             listeners.keep(now, &event);

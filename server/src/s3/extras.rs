@@ -1,6 +1,7 @@
 //! Adds object metadata and tags to listings with `metadata=true`, a MinIO extension that `mc find`
 //! uses. They are included only for objects where the caller may read them.
 
+use crate::s3::bucket::BucketApi;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -24,7 +25,7 @@ pub(super) struct Extras {
     tags: Tags,
 }
 
-impl Server {
+impl BucketApi {
     /// Returns the metadata and tags of each listed version, in order, or nothing if they were not
     /// requested.
     pub(super) async fn extras<'a>(
@@ -39,16 +40,16 @@ impl Server {
         let mut extras = Vec::new();
         for (object, version) in objects {
             if extras.len() % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !asker.is_root() {
-                self.inner.runtime.sleep(Duration::ZERO).await;
+                self.store.runtime().sleep(Duration::ZERO).await;
             }
             let (mut metadata, mut tags) = object.attributes();
             let need = |actions| {
                 Need::of_version(actions, request.bucket(), &object.key, version.as_deref())
             };
-            if self.check(asker, &need(GET)).await.is_err() {
+            if self.auth.check(asker, &need(GET)).await.is_err() {
                 metadata.clear();
             }
-            if self.check(asker, &need(GET_TAGS)).await.is_err() {
+            if self.auth.check(asker, &need(GET_TAGS)).await.is_err() {
                 tags.clear();
             }
             extras.push(Extras { metadata, tags });

@@ -26,9 +26,12 @@ const DRAIN_BYTES_MAX: usize = 256 << 10;
 /// The longest body that waits in memory until it is known whose it is.
 const HELD_BYTES_MAX: usize = 64 << 10;
 
+/// The body of a request from a connection or from the console. One type for both, so that handlers are compiled once.
+pub(super) type RawBody<'a> = &'a mut (dyn Body<Data = Bytes, Error = hyper::Error> + Unpin);
+
 /// The body of a request, which knows whether it was read to its end.
-pub(super) struct Incoming<'a, B> {
-    body: B,
+pub(super) struct Incoming<'a> {
+    body: RawBody<'a>,
     pub(super) flight: &'a Flight,
     /// What was taken already, and is still to be given out.
     held: Option<LocalBoxStream<'static, Bytes>>,
@@ -37,14 +40,12 @@ pub(super) struct Incoming<'a, B> {
     pub(super) ended: bool,
 }
 
-impl<'a, B: Body> Incoming<'a, B> {
-    pub(super) fn new(body: B, flight: &'a Flight) -> Self {
+impl<'a> Incoming<'a> {
+    pub(super) fn new(body: RawBody<'a>, flight: &'a Flight) -> Self {
         let ended = body.is_end_stream();
         Self { body, flight, held: None, began_ended: ended, ended }
     }
-}
 
-impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
     /// Buffers the whole body for later reading and returns its SHA-256 in hexadecimal, or `None`
     /// if it is too long.
     pub(super) async fn hold(&mut self, watch: &Watch) -> Result<Option<String>, Failure> {
@@ -123,7 +124,7 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
     async fn next(
         &mut self,
         watch: &Watch,
-    ) -> Result<Option<Result<Bytes, B::Error>>, SourceError> {
+    ) -> Result<Option<Result<Bytes, hyper::Error>>, SourceError> {
         let frame =
             poll_fn(|task| watch.poll_body(task, |task| Pin::new(&mut *self).poll_frame(task)));
         Ok(match frame.await? {
@@ -138,14 +139,14 @@ impl<B: Body<Data = Bytes> + Unpin> Incoming<'_, B> {
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Incoming<'_, B> {
+impl Body for Incoming<'_> {
     type Data = Bytes;
-    type Error = B::Error;
+    type Error = hyper::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         if let Some(held) = &mut self.held {
             match ready!(held.poll_next_unpin(task)) {
                 Some(bytes) => return Poll::Ready(Some(Ok(Frame::data(bytes)))),

@@ -2,6 +2,9 @@
 
 pub(super) mod document;
 
+use crate::identity::Tier;
+use crate::s3::bucket::BucketApi;
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -21,13 +24,13 @@ const MINIMUM_SIZE: HeaderName =
 /// The first is the default: objects of any size are transitioned.
 const MINIMUM_SIZES: [&str; 2] = ["varies_by_storage_class", "all_storage_classes_128K"];
 
-impl Server {
-    pub(super) async fn get_lifecycle(
+impl BucketApi {
+    pub(crate) async fn get_lifecycle(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
-        let rules = self.store().presented_rules(request.bucket()).await?;
+        let rules = self.store.presented_rules(request.bucket()).await?;
         let (rules, Presentation { minimum_size, filters }) =
             rules.ok_or_else(|| Failure::of(Code::NoSuchLifecycleConfiguration))?;
         let mut answer = answer::xml(document::write(&rules, &filters));
@@ -35,7 +38,7 @@ impl Server {
         Ok(answer)
     }
 
-    pub(super) async fn put_lifecycle(
+    pub(crate) async fn put_lifecycle(
         &self,
         request: &Request,
         text: &[u8],
@@ -51,13 +54,13 @@ impl Server {
         Ok(answer)
     }
 
-    pub(super) async fn set_lifecycle(
+    pub(crate) async fn set_lifecycle(
         &self,
         bucket: &str,
         text: &[u8],
         minimum_size: Option<&str>,
     ) -> Result<(), Failure> {
-        let has_lock = self.store().bucket(bucket).await?.lock.is_some();
+        let has_lock = self.store.bucket(bucket).await?.lock.is_some();
         let (mut rules, filters) = document::parse(text)?;
         if has_lock && rules.take_all_versions() {
             let text = "ExpiredObjectAllVersions and DelMarkerExpiration cannot be used in a bucket with object lock.";
@@ -65,21 +68,37 @@ impl Server {
         }
         self.check_tiers_of(&rules).await?;
         for rule in rules.0.iter_mut().filter(|rule| rule.id.is_empty()) {
-            rule.id = format!("{:032x}", self.inner.runtime.random_u128());
+            rule.id = format!("{:032x}", self.store.runtime().random_u128());
         }
         let presentation = Presentation { minimum_size: minimum_size.map(str::to_owned), filters };
-        Ok(self.store().set_presented_rules(bucket, Some(&rules), Some(&presentation)).await?)
+        Ok(self.store.set_presented_rules(bucket, Some(&rules), Some(&presentation)).await?)
     }
 
-    pub(super) async fn delete_lifecycle(
+    pub(crate) async fn delete_lifecycle(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
-        self.store().set_rules(request.bucket(), None).await?;
+        self.store.set_rules(request.bucket(), None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 
+    /// Fails unless every tier that the rules name exists.
+    pub(super) async fn check_tiers_of(&self, rules: &Rules) -> Result<(), Failure> {
+        let mut named = rules.0.iter().flat_map(|rule| rule.tiers()).peekable();
+        if named.peek().is_none() {
+            return Ok(());
+        }
+        let all = self.auth.identities.list::<Tier>().await?;
+        let Some(name) = named.find(|name| all.iter().all(|(there, _)| there != name)) else {
+            return Ok(());
+        };
+        let reason = format!("There is no tier {name}; add it with `mc ilm tier add` first.");
+        Err(Failure::told(Code::InvalidStorageClass, "Invalid storage class.", reason))
+    }
+}
+
+impl ObjectApi {
     /// Adds the expiration header to a read response, unless the request names a version, which may
     /// be noncurrent.
     pub(super) async fn tell_expiry(
@@ -89,7 +108,7 @@ impl Server {
         info: &ObjectInfo,
     ) {
         if request.parameter("versionId").is_none()
-            && let Some(rules) = self.store().rules_to_tell(request.bucket()).await
+            && let Some(rules) = self.store.rules_to_tell(request.bucket()).await
             && let Some(told) = expiry(&rules, request, info.size, &info.tags, info.modified_ms)
         {
             answer::set(answer, EXPIRATION, &told);
@@ -103,7 +122,7 @@ impl Server {
         request: &Request,
         written: &Written,
     ) {
-        if let Some(rules) = self.store().rules_to_tell(request.bucket()).await
+        if let Some(rules) = self.store.rules_to_tell(request.bucket()).await
             && let Some(told) =
                 expiry(&rules, request, written.size, &written.tags, written.modified_ms)
         {

@@ -1,5 +1,6 @@
 //! Handles ListObjects and ListObjectsV2, which list a bucket's current objects.
 
+use crate::s3::bucket::BucketApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -44,8 +45,8 @@ pub(super) struct Shown {
     url_encoded: bool,
 }
 
-impl Server {
-    pub(super) async fn list_objects(
+impl BucketApi {
+    pub(crate) async fn list_objects(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -53,7 +54,7 @@ impl Server {
         self.list(Page::of(request, Form::V1)?, &authorized.asker()).await
     }
 
-    pub(super) async fn list_objects_v2(
+    pub(crate) async fn list_objects_v2(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -68,7 +69,7 @@ impl Server {
             check_key(from)?;
         }
         let listing = if page.limit == 0 {
-            self.store().bucket(page.request.bucket()).await?;
+            self.store.bucket(page.request.bucket()).await?;
             Listing::default()
         } else {
             let list = List {
@@ -78,7 +79,7 @@ impl Server {
                 after,
                 limit: page.limit,
             };
-            self.store().list(list).await?
+            self.store.list(list).await?
         };
         let objects = listing.entries.iter().filter_map(|entry| match entry {
             Listed::Object(object) => Some((object, None)),

@@ -1,6 +1,7 @@
 //! Builds an object's full URL as the client sees it, for the Location of completed multipart and
 //! POST uploads.
 
+use crate::s3::hosts::Domains;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -26,31 +27,39 @@ impl PublicUrl {
     }
 }
 
-impl Server {
-    pub(super) fn location(&self, headers: &HeaderMap, bucket: &str, key: &[u8]) -> String {
+/// The names by which clients reach this server.
+pub(crate) struct Endpoint {
+    pub(crate) scheme: &'static str,
+    pub(crate) public_url: PublicUrl,
+    pub(crate) domains: Domains,
+    pub(crate) host_id: String,
+}
+
+impl Endpoint {
+    pub(crate) fn location(&self, headers: &HeaderMap, bucket: &str, key: &[u8]) -> String {
         let mut path = Vec::with_capacity(key.len());
         encode_into(key, true, &mut path);
         let path = String::from_utf8(path).expect("ASCII");
-        if let Some(url) = &self.inner.public_url.0 {
+        if let Some(url) = &self.public_url.0 {
             return format!("{url}/{bucket}/{path}");
         }
         let origin = self.origin_asked(headers);
-        match self.inner.domains.bucket(headers) {
+        match self.domains.bucket(headers) {
             Some(_) => format!("{origin}/{path}"),
             None => format!("{origin}/{bucket}/{path}"),
         }
     }
 
-    pub(super) fn public_url(&self) -> Option<&str> {
-        self.inner.public_url.0.as_deref()
+    pub(crate) fn public_url(&self) -> Option<&str> {
+        self.public_url.0.as_deref()
     }
 
     /// Scheme and host, as the client wrote them.
-    pub(super) fn origin_asked(&self, headers: &HeaderMap) -> String {
+    pub(crate) fn origin_asked(&self, headers: &HeaderMap) -> String {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         // A proxy that ends TLS says how it was asked.
         let forwarded = text("x-forwarded-proto").filter(|name| matches!(*name, "http" | "https"));
-        let scheme = forwarded.unwrap_or(self.inner.scheme);
+        let scheme = forwarded.unwrap_or(self.scheme);
         format!("{scheme}://{}", text(HOST.as_str()).unwrap_or_default())
     }
 }

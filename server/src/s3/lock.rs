@@ -3,6 +3,9 @@
 
 pub(super) mod words;
 
+use crate::s3::auth::Authorizer;
+use crate::s3::bucket::BucketApi;
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Annex, Protection};
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
@@ -23,18 +26,18 @@ use crate::policy::Action;
 
 const BYPASS: &str = "x-amz-bypass-governance-retention";
 
-impl Server {
-    pub(super) async fn get_lock(
+impl BucketApi {
+    pub(crate) async fn get_lock(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
-        let lock = self.store().bucket(request.bucket()).await?.lock;
+        let lock = self.store.bucket(request.bucket()).await?.lock;
         let lock = lock.ok_or_else(|| Failure::of(Code::ObjectLockConfigurationNotFound))?;
         Ok(answer::xml(words::lock_document(lock)))
     }
 
-    pub(super) async fn put_lock(
+    pub(crate) async fn put_lock(
         &self,
         request: &Request,
         document: &[u8],
@@ -44,31 +47,33 @@ impl Server {
     }
 
     /// Imports an object lock configuration. The archive need not enable versioning explicitly.
-    pub(super) async fn import_lock(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
+    pub(crate) async fn import_lock(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
         let lock = words::parse_lock(document)?;
-        if self.store().bucket(bucket).await?.versioning == Versioning::Unset {
-            self.store().set_versioning(bucket, Versioning::Enabled, Exempt::default()).await?;
+        if self.store.bucket(bucket).await?.versioning == Versioning::Unset {
+            self.store.set_versioning(bucket, Versioning::Enabled, Exempt::default()).await?;
         }
         self.set_lock(bucket, lock).await
     }
 
     async fn set_lock(&self, bucket: &str, lock: Lock) -> Result<(), Failure> {
-        if self.store().rules(bucket).await?.is_some_and(|(_, rules)| rules.take_all_versions()) {
+        if self.store.rules(bucket).await?.is_some_and(|(_, rules)| rules.take_all_versions()) {
             let text = "Remove the lifecycle rules with ExpiredObjectAllVersions or DelMarkerExpiration first.";
             return Err(Failure::new(Code::InvalidBucketState, text));
         }
-        Ok(self.store().set_lock(bucket, lock).await?)
+        Ok(self.store.set_lock(bucket, lock).await?)
     }
+}
 
+impl ObjectApi {
     /// GetObjectRetention and GetObjectLegalHold.
-    pub(super) async fn get_protection(
+    pub(crate) async fn get_protection(
         &self,
         request: &Request,
         authorized: Authorized,
     ) -> Result<Answer, Failure> {
         let (bucket, key) = (request.bucket(), request.key());
         self.require_lock(bucket).await?;
-        let info = self.store().head(bucket, key, version_asked(request)?).await?;
+        let info = self.store.head(bucket, key, version_asked(request)?).await?;
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
         let (kind, document) = match request.operation {
             Operation::GetLegalHold => {
@@ -77,18 +82,19 @@ impl Server {
             _ => (Kind::GetRetention, info.protection.retention.map(words::retention_document)),
         };
         let document = document.ok_or_else(|| Failure::of(Code::NoSuchObjectLockConfiguration))?;
-        self.announce(request, kind, || Version::read(&info));
+        self.events.announce(request, kind, || Version::read(&info));
         Ok(answer::xml(document))
     }
 
     /// PutObjectRetention and PutObjectLegalHold. Policies may ask about what the document says.
-    pub(super) async fn put_protection(
+    pub(crate) async fn put_protection(
         &self,
         request: &Request,
         mut asker: Asker,
         document: &[u8],
     ) -> Result<Answer, Failure> {
-        let (bucket, key, now_ms) = (request.bucket(), request.key(), self.inner.runtime.wall().0);
+        let (bucket, key, now_ms) =
+            (request.bucket(), request.key(), self.store.runtime().wall().0);
         let (action, asked) = match request.operation {
             Operation::PutLegalHold => (Action::PutObjectLegalHold, words::parse_hold(document)),
             _ => (Action::PutObjectRetention, words::parse_retention(document)),
@@ -98,7 +104,7 @@ impl Server {
         }
         let version = request.parameter("versionId");
         let need = Need::of_version([action; 2], bucket, key, version);
-        self.check(&asker, &need).await?;
+        self.auth.check(&asker, &need).await?;
         self.require_lock(bucket).await?;
         let asked = asked?;
         asked.check_future(now_ms)?;
@@ -115,17 +121,15 @@ impl Server {
         let (bucket, key) = (request.bucket(), request.key());
         let name = match version_asked(request)? {
             Some(name) => name,
-            None => {
-                self.store().head(bucket, key, None).await?.version.unwrap_or(VersionName::Null)
-            }
+            None => self.store.head(bucket, key, None).await?.version.unwrap_or(VersionName::Null),
         };
         let retain = |from| Protection { retention: asked.retention, ..from };
         match asked.is_held {
-            Some(is_held) => self.store().set_legal_hold(bucket, key, name, is_held).await?,
-            None => self.store().protect(bucket, key, name, may_govern, retain).await?,
+            Some(is_held) => self.store.set_legal_hold(bucket, key, name, is_held).await?,
+            None => self.store.protect(bucket, key, name, may_govern, retain).await?,
         }
         let kind = if asked.is_held.is_some() { Kind::PutLegalHold } else { Kind::PutRetention };
-        self.announce_unread(request, kind, Some(name)).await;
+        self.events.announce_unread(request, kind, Some(name)).await;
         let mut answer = answer::empty(StatusCode::OK);
         set_version(&mut answer, Some(name));
         Ok(answer)
@@ -143,7 +147,7 @@ impl Server {
             Box::pin(self.require_lock(bucket)).await?;
             // The retention of an original may be over before its replica comes.
             if !receiving::is_replication(headers) {
-                asked.check_future(self.inner.runtime.wall().0)?;
+                asked.check_future(self.store.runtime().wall().0)?;
             }
         }
         let protection =
@@ -162,7 +166,7 @@ impl Server {
         let actions = [Action::BypassGovernanceRetention; 2];
         let need = || Need::of_version(actions, request.bucket(), key, version);
         request.header(BYPASS).is_some_and(|value| value.eq_ignore_ascii_case("true"))
-            && Box::pin(self.check(asker, &need())).await.is_ok()
+            && Box::pin(self.auth.check(asker, &need())).await.is_ok()
     }
 
     /// Adds the retention and legal hold headers that the caller may read.
@@ -176,7 +180,7 @@ impl Server {
         let may = async |action| {
             let version = request.parameter("versionId");
             let need = Need::of_version([action; 2], request.bucket(), request.key(), version);
-            Box::pin(self.check(&authorized.asker(), &need)).await.is_ok()
+            Box::pin(self.auth.check(&authorized.asker(), &need)).await.is_ok()
         };
         if let Some(retention) = info.protection.retention
             && may(Action::GetObjectRetention).await
@@ -191,25 +195,27 @@ impl Server {
         }
     }
 
+    async fn require_lock(&self, bucket: &str) -> Result<(), Failure> {
+        let text = "Bucket is missing Object Lock Configuration";
+        let lock = self.store.bucket(bucket).await?.lock;
+        lock.map(drop).ok_or_else(|| Failure::new(Code::InvalidRequest, text))
+    }
+}
+
+impl Authorizer {
     /// Rejects force deletes in locked or replicated buckets. One would delete everything up to the
     /// first locked version, and would empty the replication targets too.
-    pub(super) async fn refuse_force(&self, bucket: &str, code: Code) -> Result<(), Failure> {
+    pub(crate) async fn refuse_force(&self, bucket: &str, code: Code) -> Result<(), Failure> {
         let text = "Force delete is not allowed in a bucket with object lock; delete each \
             version by its ID.";
         let replicated = "Force delete is not allowed in a replicated bucket; remove its \
             replication rules first.";
-        let bucket = self.store().bucket(bucket).await?;
+        let bucket = self.store.bucket(bucket).await?;
         match (bucket.lock, bucket.replication) {
             (Some(_), _) => Err(Failure::new(code, text)),
             (None, Some(_)) => Err(Failure::new(code, replicated)),
             (None, None) => Ok(()),
         }
-    }
-
-    async fn require_lock(&self, bucket: &str) -> Result<(), Failure> {
-        let text = "Bucket is missing Object Lock Configuration";
-        let lock = self.store().bucket(bucket).await?.lock;
-        lock.map(drop).ok_or_else(|| Failure::new(Code::InvalidRequest, text))
     }
 }
 

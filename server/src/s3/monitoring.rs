@@ -3,11 +3,15 @@
 
 mod version_3;
 
+use crate::admin::NodeQueries;
+use crate::s3::auth::Authorizer;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
+use futures_util::future::LocalBoxFuture;
 use http::header::{CONTENT_TYPE, HeaderName};
 use http::{HeaderMap, Method, StatusCode, Uri};
+use std::rc::Rc;
 
 use super::answer::{self, Answer};
 use super::auth::Arrival;
@@ -82,19 +86,27 @@ impl<'a> Question<'a> {
     }
 }
 
-impl Server {
-    pub(super) async fn tell(
+/// The health and metrics endpoints.
+pub(crate) struct Monitoring {
+    pub(crate) auth: Rc<Authorizer>,
+    pub(crate) health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthAnswer>>,
+    pub(crate) metrics: Metrics,
+    pub(crate) admin: NodeQueries,
+}
+
+impl Monitoring {
+    pub(crate) async fn tell(
         &self,
         question: Question<'_>,
         headers: &HeaderMap,
         arrival: Arrival,
     ) -> Result<Answer, Failure> {
-        if !matches!(question, Question::Health(_)) && !self.inner.metrics.are_public {
-            self.check_bearer(headers, arrival).await?;
+        if !matches!(question, Question::Health(_)) && !self.metrics.are_public {
+            self.auth.check_bearer(headers, arrival).await?;
         }
         let mut answer = answer::text(match question {
             Question::Health(health) => return Ok(self.health(health).await),
-            Question::Metrics(page) => (self.inner.metrics.page)(page).await,
+            Question::Metrics(page) => (self.metrics.page)(page).await,
             Question::Groups(groups) => self.metrics_of(groups).await?,
         });
         answer::set(&mut answer, CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
@@ -102,7 +114,7 @@ impl Server {
     }
 
     async fn health(&self, health: Health) -> Answer {
-        let told = (self.inner.health)(health).await;
+        let told = (self.health)(health).await;
         let mut answer = answer::empty(match (told.is_good, health) {
             (true, _) => StatusCode::OK,
             (false, Health::ClusterWithoutNode) => StatusCode::PRECONDITION_FAILED,
@@ -114,6 +126,14 @@ impl Server {
         }
         answer
     }
+}
+
+/// Access rule and source of the metrics pages.
+pub struct Metrics {
+    /// To anybody; otherwise to the bearer of a token of somebody who may.
+    pub are_public: bool,
+    /// Gathers one page, as Prometheus reads it.
+    pub page: Box<dyn Fn(MetricsPage) -> LocalBoxFuture<'static, String>>,
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Multipart uploads: begin, parts, complete, abort.
 
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -27,8 +28,8 @@ const PARTS_MAX: u32 = 10_000;
 /// Enough for that many parts with SHA-512 checksums, sizes and dates.
 const COMPLETION_BYTES_MAX: usize = 4 << 20;
 
-impl Server {
-    pub(super) async fn create_upload(
+impl ObjectApi {
+    pub(crate) async fn create_upload(
         &self,
         request: &Request,
         _authorized: Authorized,
@@ -60,7 +61,7 @@ impl Server {
         Ok(answer)
     }
 
-    pub(super) async fn put_part<B: Body<Data = Bytes> + Unpin>(
+    pub(crate) async fn put_part<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -69,7 +70,7 @@ impl Server {
     ) -> Result<Answer, Failure> {
         let number = part_number(request.parameter("partNumber").unwrap_or_default())?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
-        let upload = self.store().upload(bucket, key, id).await?;
+        let upload = self.store.upload(bucket, key, id).await?;
         // The checksum of the whole is made from those of the parts, so a part gets one even where
         // the client states none, or another.
         let checksums = match &upload.checksum {
@@ -89,7 +90,7 @@ impl Server {
         Ok(answer)
     }
 
-    pub(super) async fn complete_upload<B: Body<Data = Bytes> + Unpin>(
+    pub(crate) async fn complete_upload<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -106,12 +107,12 @@ impl Server {
         let parts = parse_completion(&document)?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
         let written =
-            self.store().complete_upload(bucket, key, id, &parts, condition, &claims).await?;
+            self.store.complete_upload(bucket, key, id, &parts, condition, &claims).await?;
         if claims.original_ms.is_some() {
-            Box::pin(self.store().make_latest_current(bucket, key)).await?;
+            Box::pin(self.store.make_latest_current(bucket, key)).await?;
         }
-        self.announce_completion(request, &written).await;
-        let location = self.location(&request.headers, bucket, key);
+        self.events.announce_completion(request, &written).await;
+        let location = self.endpoint.location(&request.headers, bucket, key);
         let mut answer = answer::xml(completion(request, &location, &written));
         set_written_version(&mut answer, written.name);
         encryption::tell(&mut answer, written.envelope.as_ref(), &request.headers);
@@ -119,13 +120,13 @@ impl Server {
         Ok(answer)
     }
 
-    pub(super) async fn abort_upload(
+    pub(crate) async fn abort_upload(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
         let (bucket, key) = (request.bucket(), request.key());
-        self.store().abort_upload(bucket, key, upload_id(request)).await?;
+        self.store.abort_upload(bucket, key, upload_id(request)).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 }

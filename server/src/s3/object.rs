@@ -1,12 +1,20 @@
 //! Operations that write one object, or delete it.
 
+use crate::object::Store;
+use crate::s3::auth::Authorizer;
+use crate::s3::events::Notifier;
+use crate::s3::location::Endpoint;
+use crate::s3::spool::Spool;
+use crate::s3::throttle::RequestLimit;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use http::StatusCode;
 use http::header::{ETAG, HeaderName};
 use http_body::Body;
+use std::rc::Rc;
 
 use super::answer::{self, Answer};
 use super::attributes;
@@ -24,8 +32,19 @@ use crate::object::{Checksum, Condition, Deleted, Deletion, Error, PIECE_BYTES, 
 /// Longest object or part of one PUT, in bytes.
 const PUT_BYTES_MAX: u64 = 5 << 30;
 
-impl Server {
-    pub(super) async fn put_object<B: Body<Data = Bytes> + Unpin>(
+/// The handlers of operations on objects.
+pub(crate) struct ObjectApi {
+    pub(crate) store: Store,
+    pub(crate) auth: Rc<Authorizer>,
+    pub(crate) events: Rc<Notifier>,
+    pub(crate) endpoint: Rc<Endpoint>,
+    pub(crate) limit: Rc<RequestLimit>,
+    pub(crate) spool: Spool,
+    pub(crate) storage_info: StorageInfoSource,
+}
+
+impl ObjectApi {
+    pub(crate) async fn put_object<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -59,7 +78,7 @@ impl Server {
             }
             false => store.put_annexed(put, annex, &mut body).await?,
         };
-        self.announce(request, Kind::Put, || {
+        self.events.announce(request, Kind::Put, || {
             Version::written(&written, attributes::metadata(&request.headers).unwrap_or_default())
         });
         let mut answer = written_answer(&written);
@@ -75,9 +94,9 @@ impl Server {
     /// is decided.
     async fn check_prospect(&self, put: &Put) -> Result<(), Error> {
         if matches!(put.condition, Condition::None) {
-            return self.store().bucket(&put.bucket).await.map(drop);
+            return self.store.bucket(&put.bucket).await.map(drop);
         }
-        let etag = match self.store().head(&put.bucket, &put.key, None).await {
+        let etag = match self.store.head(&put.bucket, &put.key, None).await {
             Ok(info) => Some(info.etag.to_string()),
             Err(Error::NoSuchKey | Error::Deleted { .. }) => None,
             Err(error) => return Err(error),
@@ -95,7 +114,7 @@ impl Server {
         }
     }
 
-    pub(super) async fn delete_object(
+    pub(crate) async fn delete_object(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -110,13 +129,14 @@ impl Server {
                     with a versionId or a condition.";
                 return Err(Failure::new(Code::InvalidRequest, text));
             }
-            self.refuse_force(request.bucket(), Code::InvalidArgument).await?;
+            self.auth.refuse_force(request.bucket(), Code::InvalidArgument).await?;
             let removed =
-                |deletion: &_, deleted| self.announce_deletion(request, deletion, deleted);
+                |deletion: &_, deleted| self.events.announce_deletion(request, deletion, deleted);
             let (asker, bucket) = (authorized.asker(), request.bucket());
-            let forced = self.begin_forced(&asker, bucket).await?;
-            let may_remove = async |deletion: &Deletion| self.may_remove(&forced, deletion).await;
-            Box::pin(self.store().delete_folder(bucket, request.key(), &may_remove, &removed))
+            let forced = self.auth.begin_forced(&asker, bucket).await?;
+            let may_remove =
+                async |deletion: &Deletion| self.auth.may_remove(&forced, deletion).await;
+            Box::pin(self.store.delete_folder(bucket, request.key(), &may_remove, &removed))
                 .await?;
             forced.outcome()?;
             return Ok(answer::empty(StatusCode::NO_CONTENT));
@@ -126,9 +146,9 @@ impl Server {
         let (key, named) = (request.key().clone(), request.parameter("versionId"));
         let may_govern = self.may_govern(request, &authorized.asker(), &key, named).await;
         let deletion = Deletion { key, version, condition, may_govern };
-        let deleted = match self.store().delete(request.bucket(), &deletion).await {
+        let deleted = match self.store.delete(request.bucket(), &deletion).await {
             Ok(deleted) => {
-                self.announce_deletion(request, &deletion, deleted);
+                self.events.announce_deletion(request, &deletion, deleted);
                 deleted
             }
             // Nothing to delete is a success, whatever it was to match.
@@ -180,3 +200,7 @@ pub(super) fn set_checksum_type(answer: &mut Answer, checksums: &[Checksum]) {
         answer::set(answer, name, checksum::type_name(first.composite));
     }
 }
+
+/// Returns the admin API's `storageinfo` document, from which the capacity of a bucket is computed.
+pub(crate) type StorageInfoSource =
+    Box<dyn Fn() -> LocalBoxFuture<'static, crate::object::Result<String>>>;

@@ -1,6 +1,7 @@
 //! Handles POST uploads from HTML forms. The signed POST policy authorizes the upload, and the form
 //! fields act as the headers of a PUT.
 
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_engine::units::OBJECT_KEY_BYTES_MAX;
@@ -42,13 +43,13 @@ const SIGNATURE_FIELDS: [&str; 5] = [
     "x-amz-signature",
 ];
 
-impl Server {
-    pub(super) async fn post_object<B: Body<Data = Bytes> + Unpin>(
+impl ObjectApi {
+    pub(crate) async fn post_object(
         &self,
         target: Target,
         headers: &HeaderMap,
         (id, arrival): (u64, Arrival),
-        body: &mut Incoming<'_, B>,
+        body: &mut Incoming<'_>,
         watch: &Watch,
     ) -> Result<Answer, Failure> {
         let flight = body.flight;
@@ -66,15 +67,14 @@ impl Server {
         let boundary = form::boundary(content_type.unwrap_or_default())?;
         let (form, mut file) = form::read(body, watch, boundary, length).await?;
 
-        let claimant = self.claimant_of_form(&form).await?;
-        let (authenticated, policy) =
-            self.inner.gate.authenticate_form(&form, claimant.as_ref())?;
+        let claimant = self.auth.claimant_of_form(&form).await?;
+        let (authenticated, policy) = self.auth.gate.authenticate_form(&form, claimant.as_ref())?;
         let is_anonymous = authenticated.is_anonymous();
         if !is_anonymous {
-            watch.authenticated(authenticated.user().unwrap_or(self.inner.identities.root()));
+            watch.authenticated(authenticated.user().unwrap_or(self.auth.identities.root()));
         }
         if let Some(traced) = flight.traced() {
-            traced.is_signed_by(self.signer(access_key_of_form(&form), &authenticated));
+            traced.is_signed_by(self.auth.signer(access_key_of_form(&form), &authenticated));
         }
         let key = key_of(&form)?;
         if let Some(traced) = flight.traced() {
@@ -82,7 +82,7 @@ impl Server {
         }
         let fields = fields_as_used(&form, bucket, &key)?;
         if let Some(policy) = &policy {
-            policy.check(&fields, self.inner.runtime.wall().0)?;
+            policy.check(&fields, self.store.runtime().wall().0)?;
         }
         let request = headers;
         let mut headers = headers_of(&form)?;
@@ -100,11 +100,11 @@ impl Server {
         let tags = tags_of(&form)?;
         let named = (bucket.as_str(), key.as_bytes());
         let mut occasion = Occasion::new(id, authenticated.identity(), arrival.peer);
-        let authorized = self.authorize_form(authenticated, &headers, &tags, named, arrival);
+        let authorized = self.auth.authorize_form(authenticated, &headers, &tags, named, arrival);
         let authorized = authorized.await?;
-        self.throttle(flight, is_anonymous)?;
-        self.learn_rules(&mut occasion, bucket).await?;
-        self.check_acl(bucket, &headers).await?;
+        self.limit.throttle(flight, is_anonymous)?;
+        self.events.learn_rules(&mut occasion, bucket).await?;
+        self.auth.check_acl(bucket, &headers).await?;
         let annex = self.annex_asked(bucket, &headers).await?;
         let store = self.store_to_write(&headers)?.for_client(is_anonymous);
         // A browser may take minutes for a form that has to arrive whole, and does not retry. If memory is short, it waits in a file.
@@ -112,8 +112,8 @@ impl Server {
             .whole_bytes()
             .is_some_and(|bytes| bytes > PIECE_BYTES as u64 && !watch.has_plenty(bytes))
         {
-            let spool = (&self.inner.spool, ClientAddress::of(arrival.peer));
-            Box::pin(file.incoming().spool(spool, &self.inner.runtime, watch)).await?;
+            let spool = (&self.spool, ClientAddress::of(arrival.peer));
+            Box::pin(file.incoming().spool(spool, self.store.runtime(), watch)).await?;
         }
         file.begin(watch).await?;
         if let Some(policy) = &policy {
@@ -135,7 +135,7 @@ impl Server {
         drop(source);
         match (written, file.fault()) {
             (Ok(written), _) => {
-                self.announce_of(
+                self.events.announce_of(
                     (&occasion, request),
                     (Kind::Post, bucket, key.as_bytes()),
                     || {
@@ -145,7 +145,7 @@ impl Server {
                         )
                     },
                 );
-                let location = self.location(request, bucket, key.as_bytes());
+                let location = self.endpoint.location(request, bucket, key.as_bytes());
                 let mut answer = posted(&form, bucket, &key, location, &written);
                 super::encryption::tell(&mut answer, written.envelope.as_ref(), &headers);
                 Ok(answer)

@@ -131,7 +131,7 @@ impl PostPolicy {
 
     /// Fails unless the policy allows a form of these fields at this time. The bucket and the key
     /// must be among them, as they will be used.
-    pub(super) fn check(&self, fields: &[(String, String)], now_ms: u64) -> Result<(), Failure> {
+    pub(crate) fn check(&self, fields: &[(String, String)], now_ms: u64) -> Result<(), Failure> {
         if i128::from(now_ms) >= self.expires_ms {
             return Err(denied("Policy expired.".to_owned()));
         }

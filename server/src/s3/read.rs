@@ -2,6 +2,7 @@
 
 mod veeam;
 
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -72,8 +73,8 @@ impl Sent {
 
 type Found = (ObjectInfo, Vec<ObjectPart>, Result<Sent, Failure>, Option<ObjectBody>);
 
-impl Server {
-    pub(super) async fn get_object(
+impl ObjectApi {
+    pub(crate) async fn get_object(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -95,14 +96,14 @@ impl Server {
             let Some(body) = body else {
                 assert_eq!(sent.length(&info), 0, "bytes were selected, and none are sent");
                 if sent != Sent::NotModified {
-                    self.announce(request, Kind::Get, || Version::read(&info));
+                    self.events.announce(request, Kind::Get, || Version::read(&info));
                 }
                 return Ok(answer);
             };
             let error = match AnswerBody::streamed(body, sent.length(&info)).await {
                 Ok(body) => {
                     *answer.body_mut() = body;
-                    self.announce(request, Kind::Get, || Version::read(&info));
+                    self.events.announce(request, Kind::Get, || Version::read(&info));
                     return Ok(answer);
                 }
                 Err(error) => error,
@@ -127,7 +128,7 @@ impl Server {
         info: &ObjectInfo,
     ) -> bool {
         !self
-            .store()
+            .store
             .head(bucket, key, version)
             .await
             .is_ok_and(|now| now.operation == info.operation)
@@ -158,7 +159,7 @@ impl Server {
         Ok((info, parts, sent, body))
     }
 
-    pub(super) async fn head_object(
+    pub(crate) async fn head_object(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -182,12 +183,12 @@ impl Server {
         self.tell_protection(&mut answer, request, &authorized, &info).await;
         self.tell_expiry(&mut answer, request, &info).await;
         if sent != Sent::NotModified {
-            self.announce(request, Kind::Head, || Version::read(&info));
+            self.events.announce(request, Kind::Head, || Version::read(&info));
         }
         Ok(answer)
     }
 
-    pub(super) async fn object_attributes(
+    pub(crate) async fn object_attributes(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -196,7 +197,7 @@ impl Server {
         let wanted = Wanted::of(request);
         if wanted.is_err() {
             // That there is no such bucket says more.
-            self.store().bucket(bucket).await?;
+            self.store.bucket(bucket).await?;
         }
         let (wanted, store) = (wanted?, self.store_to_read(&request.headers)?);
         let (info, parts) = match wanted.has("ObjectParts") {
@@ -205,7 +206,7 @@ impl Server {
         };
         authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
         store.check_key(info.envelope.as_ref())?;
-        self.announce(request, Kind::Attributes, || Version::read(&info));
+        self.events.announce(request, Kind::Attributes, || Version::read(&info));
         let mut answer = answer::xml(wanted.document(&info, &parts));
         answer::set(&mut answer, LAST_MODIFIED, &date::http(info.modified_ms));
         set_version(&mut answer, info.version);

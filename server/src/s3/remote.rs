@@ -5,8 +5,10 @@
 
 mod addressing;
 
+use crate::outgoing::Transport;
 use std::fmt;
 use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -150,8 +152,15 @@ impl fmt::Display for Trouble {
     }
 }
 
+/// The means by which a core sends requests to other S3 stores.
+#[derive(Clone)]
+pub(crate) struct RemoteClient {
+    pub(crate) runtime: RuntimeHandle,
+    pub(crate) errands: Rc<dyn Transport>,
+}
+
 pub(super) struct Remote<'a> {
-    pub(super) server: &'a Server,
+    pub(super) client: &'a RemoteClient,
     pub(super) target: &'a RemoteTarget,
 }
 
@@ -187,7 +196,7 @@ impl Remote<'_> {
             };
             let may_retry = is_transient(&outcome, is_idempotent)
                 || (is_idempotent && TRANSIENT_CODES.contains(&trouble.code.as_str()));
-            let runtime = &self.server.inner.runtime;
+            let runtime = &self.client.runtime;
             if !may_retry || !retries.wait(runtime, outcome.as_ref().ok()).await {
                 return Err(trouble);
             }
@@ -196,7 +205,7 @@ impl Remote<'_> {
 
     /// One attempt.
     async fn send(&self, errand: Errand, is_idempotent: bool) -> Result<Response, Fault> {
-        let (flow, runtime) = (errand.flow.clone(), &self.server.inner.runtime);
+        let (flow, runtime) = (errand.flow.clone(), &self.client.runtime);
         let stall = async {
             let Some(flow) = &flow else { return std::future::pending().await };
             loop {
@@ -209,7 +218,7 @@ impl Remote<'_> {
         };
         let (route, bytes_max) =
             (Route { scope: outgoing::Scope::Any, is_idempotent }, errand.answer_bytes_max);
-        match select(self.server.inner.errands.send(errand, route), pin!(stall)).await {
+        match select(self.client.errands.send(errand, route), pin!(stall)).await {
             Either::Left((answer, _)) => within_limit(answer?, bytes_max),
             Either::Right(_) => Err(Fault::new(
                 Cause::Final,
@@ -225,7 +234,7 @@ impl Remote<'_> {
         let scheme = if target.is_secure { "https" } else { "http" };
         let to = format!("{scheme}://{host}{path}?{}", call.query);
         let to: Uri = to.parse().map_err(Trouble::own)?;
-        let timestamp = date::compact(self.server.inner.runtime.wall().0);
+        let timestamp = date::compact(self.client.runtime.wall().0);
         let scope = Scope { timestamp, region: region.to_owned(), service: "s3" };
         call.set(HOST.as_str(), &host)?;
         call.set("x-amz-date", &scope.timestamp)?;

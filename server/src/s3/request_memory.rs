@@ -28,7 +28,7 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The pools of one core. Clones share them.
 #[derive(Clone)]
-pub(super) struct RequestMemory {
+pub(crate) struct RequestMemory {
     authenticated: Rc<RefCell<Pool>>,
     anonymous: Rc<RefCell<Pool>>,
 }

@@ -1,6 +1,9 @@
 //! Takes one request from its head to its response. There is always a response: an error becomes an
 //! XML document, and a panic is logged and becomes InternalError.
 
+use super::incoming::RawBody;
+use crate::admin;
+use futures_util::future::LocalBoxFuture;
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -40,13 +43,24 @@ const HEADERS_BYTES_MAX: usize = 8 << 10;
 const URI_BYTES_MAX: usize = 16 << 10;
 
 impl Server {
-    pub(super) async fn respond<B: Body<Data = Bytes> + Unpin>(
+    pub(super) fn respond<'a>(
+        &'a self,
+        parts: Parts,
+        body: RawBody<'a>,
+        peer: IpAddr,
+        watch: &'a Rc<Watch>,
+    ) -> LocalBoxFuture<'a, Answer> {
+        // Boxed, so that the request path is compiled once and an idle connection does not hold its state.
+        Box::pin(self.handle(parts, body, peer, watch))
+    }
+
+    async fn handle(
         &self,
-        request: http::Request<B>,
+        mut parts: Parts,
+        body: RawBody<'_>,
         peer: IpAddr,
         watch: &Rc<Watch>,
     ) -> Answer {
-        let (mut parts, body) = request.into_parts();
         // Audits, the region and origins go by what is stored.
         if self.inner.settings.are_unread() && Question::of(&parts.method, &parts.uri).is_none() {
             Box::pin(self.inner.settings.await_start()).await;
@@ -57,16 +71,16 @@ impl Server {
         let head_bytes = head_bytes(&parts);
         self.inner.tally.received(head_bytes);
         let addressed = settle_host(parts.version, &parts.uri, &mut parts.headers);
-        let arrival = self.arrival(&parts, peer);
+        let arrival = self.inner.auth.arrival(&parts, peer);
         watch.comes_from(arrival.peer);
         let traced = self.trace(&parts, head_bytes, arrival.peer, &request_id);
         let flight = Flight::new(&self.inner.tally, traced);
         let (method, uri) = (parts.method, parts.uri);
         let mut body = Incoming::new(body, &flight);
         let expects_continue = parts.headers.contains_key(EXPECT);
-        let page = origins::Page::of(&method, &uri, &parts.headers, &self.inner.domains);
+        let page = origins::Page::of(&method, &uri, &parts.headers, &self.inner.endpoint.domains);
         let condition = attributes::failing_condition(&parts.headers);
-        let hosted = self.inner.domains.bucket(&parts.headers);
+        let hosted = self.inner.endpoint.domains.bucket(&parts.headers);
         let is_administration = self.is_administration(&uri, &parts.headers);
         let is_for_token =
             hosted.is_none() && token_service::is_meant(&method, &uri, &parts.headers);
@@ -77,7 +91,7 @@ impl Server {
             // Pinned where it is made: it is large, and would be copied.
             let work = pin!(async {
                 addressed?;
-                self.run((&method, &uri, parts.headers), bucket, (id, arrival), &mut body, watch)
+                self.route((&method, &uri, parts.headers), bucket, (id, arrival), &mut body, watch)
                     .await
             });
             AssertUnwindSafe(work).catch_unwind().await
@@ -109,7 +123,11 @@ impl Server {
                 failure = failure.of_request(&method, &target);
             }
             match is_administration {
-                true => self.administrators_refusal(&failure, uri.path(), &request_id),
+                true => self.inner.administration.administrators_refusal(
+                    &failure,
+                    uri.path(),
+                    &request_id,
+                ),
                 false if is_sign_in => token_service::pages::refusal(&failure),
                 false if is_for_token => token_service::refusal(&failure, &request_id),
                 false => self.refusal(&failure, uri.path(), &request_id),
@@ -163,14 +181,14 @@ impl Server {
 
     fn complete_headers(&self, answer: &mut Answer, request_id: &str) {
         answer::set(answer, HeaderName::from_static("x-amz-request-id"), request_id);
-        answer::set(answer, HeaderName::from_static("x-amz-id-2"), &self.inner.host_id);
+        answer::set(answer, HeaderName::from_static("x-amz-id-2"), &self.inner.endpoint.host_id);
         answer.headers_mut().insert(SERVER, HeaderValue::from_static("Basalt"));
         answer::set(answer, DATE, &date::http(self.inner.runtime.wall().0));
     }
 
     fn refusal(&self, failure: &Failure, path: &str, request_id: &str) -> Answer {
         tracing::debug!(path, request_id, code = failure.code.name(), message = %failure.message);
-        let document = failure.document(path, request_id, &self.inner.host_id);
+        let document = failure.document(path, request_id, &self.inner.endpoint.host_id);
         let mut answer = answer::xml(document);
         *answer.status_mut() = failure.code.status();
         for (name, value) in &failure.headers {
@@ -180,19 +198,19 @@ impl Server {
     }
 
     /// From the raw head to the operation.
-    async fn run<B: Body<Data = Bytes> + Unpin>(
+    async fn route(
         &self,
         (method, uri, headers): (&Method, &Uri, HeaderMap),
         hosted: Option<String>,
         (id, arrival): (u64, Arrival),
-        body: &mut Incoming<'_, B>,
+        body: &mut Incoming<'_>,
         watch: &Watch,
     ) -> Result<Answer, Failure> {
         check_limits(uri, &headers)?;
         if hosted.is_none()
             && let Some(question) = Question::of(method, uri)
         {
-            return self.tell(question, &headers, arrival).await;
+            return self.inner.monitoring.tell(question, &headers, arrival).await;
         }
         if hosted.is_none()
             && let Some(answer) = self.way_to_console(method, uri, &headers)
@@ -200,10 +218,10 @@ impl Server {
             return Ok(answer);
         }
         if let Some(step) = Step::of(method, uri).filter(|_| hosted.is_none()) {
-            return self.sign_in_browser(step, uri, &headers, arrival).await;
+            return self.inner.tokens.sign_in_browser(step, uri, &headers, arrival).await;
         }
         if *method == Method::OPTIONS {
-            let page = origins::Page::of(method, uri, &headers, &self.inner.domains);
+            let page = origins::Page::of(method, uri, &headers, &self.inner.endpoint.domains);
             return self.preflight(page.as_ref()).await;
         }
         let held = match auth::leaves_out_hash(&headers) {
@@ -216,106 +234,47 @@ impl Server {
         let body_sha256 = held.as_deref();
         if token_service::is_meant(method, uri, &headers) && hosted.is_none() {
             let head = (&headers, body_sha256);
-            return self.make_token(uri, head, arrival, body, watch).await;
+            return self.inner.tokens.make_token(uri, head, arrival, body, watch).await;
         }
         if self.is_administration(uri, &headers) {
             let head = (&headers, body_sha256);
-            return self.administer((method, uri), head, arrival, body, watch).await;
+            return self
+                .inner
+                .administration
+                .administer((method, uri), head, arrival, body, watch)
+                .await;
         }
         self.inner.frost.passes().await;
         let target = Target::of(hosted, uri)?;
-        let mut head = Head {
-            method: method.as_str(),
-            target: &target,
-            headers: &headers,
-            body_sha256,
-            claimant: None,
-        };
-        if auth::is_form(&head) {
-            body.flight.asks(FORM, target.bucket.as_deref());
-            return self.post_object(target, &headers, (id, arrival), body, watch).await;
-        }
-        let claimant = self.claimant(&head).await?;
-        head.claimant = claimant.as_ref();
-        let mut authenticated = self.inner.gate.authenticate(&head, arrival.now_ms)?;
-        let is_anonymous = authenticated.is_anonymous();
-        if !is_anonymous {
-            watch.authenticated(authenticated.user().unwrap_or(self.inner.identities.root()));
-        }
-        if let Some(traced) = body.flight.traced() {
-            traced.is_signed_by(self.signer(head.access_key(), &authenticated));
-        }
-        let hoisted = std::mem::take(&mut authenticated.hoisted);
-        let listener = Signed::of(&head, arrival);
-        let mut request = Request::new(method, target, headers, hoisted)?;
-        request.is_anonymous = is_anonymous;
-        body.flight.asks(request.operation.name(), request.target.bucket.as_deref());
-        self.throttle(body.flight, is_anonymous && !body.ended)?;
-        let needs = Needs::of(&request)?;
-        let mut occasion = Occasion::new(id, authenticated.identity(), arrival.peer);
-        let mut admitted = self.admit(authenticated, &request, arrival).await?;
-        if matches!(
-            request.operation,
-            Operation::PutPart | Operation::CopyPart | Operation::CompleteUpload
-        ) {
-            Box::pin(self.judge_by_upload(&mut admitted.asker, &request, arrival.now_ms)).await?;
-        }
-        if self.needs_rules(&request) {
-            self.learn_rules(&mut occasion, request.bucket()).await?;
-        }
-        request.occasion = occasion;
-        let Needs::Known(needs) = needs else {
-            return self.decide_and_perform(&request, admitted, body, watch).await;
-        };
-        let authorized = self.authorize(admitted, &needs).await?;
-        if let (Operation::Listen, Some(signed)) = (request.operation, listener) {
-            body.flight.gives_up_ticket();
-            return Box::pin(self.listen((request, signed, needs), authorized)).await;
-        }
-        if matches!(
-            request.operation,
-            Operation::PutObject | Operation::CopyObject | Operation::CreateUpload
-        ) {
-            self.check_acl(request.bucket(), &request.headers).await?;
-        }
-        watch.reserve(listing::memory_bytes(&request)).await?;
-        let asker = authorized.asker();
-        let outcome = self.perform(&request, authorized, body, watch).await;
-        auth::hide_absence(&asker, &needs, outcome)
-    }
-
-    pub(super) fn throttle(
-        &self,
-        flight: &Flight,
-        is_anonymous_upload: bool,
-    ) -> Result<(), Failure> {
-        if let Some(requests_max) = self.inner.requests_max.get() {
-            flight.holds(self.inner.throttle.ticket(requests_max, is_anonymous_upload)?);
-        }
-        Ok(())
+        self.inner
+            .api
+            .serve((method, target, headers), body_sha256, (id, arrival), body, watch)
+            .await
     }
 
     /// The hash that a signature covers and does not state. The body waits meanwhile: a long one only if nothing else
     /// is in the way of its signature.
-    async fn unsaid_hash<B: Body<Data = Bytes> + Unpin>(
+    async fn unsaid_hash(
         &self,
         (method, uri, headers): (&Method, &Uri, &HeaderMap),
         arrival: Arrival,
-        body: &mut Incoming<'_, B>,
+        body: &mut Incoming<'_>,
         watch: &Watch,
     ) -> Result<Option<String>, Failure> {
         let held = body.hold(watch).await?;
-        let hosted = self.inner.domains.bucket(headers);
+        let hosted = self.inner.endpoint.domains.bucket(headers);
         if held.is_some() || (hosted.is_none() && token_service::is_meant(method, uri, headers)) {
             return Ok(held);
         }
         let (method, target) = (method.as_str(), &Target::of(hosted, uri)?);
         let mut head = Head { method, target, headers, body_sha256: None, claimant: None };
-        let claimant = self.claimant(&head).await?;
+        let claimant = self.inner.auth.claimant(&head).await?;
         head.claimant = claimant.as_ref();
         let is_administration = self.is_administration(uri, headers);
         let takes_body = matches!(method, "PUT" | "POST");
-        match takes_body && self.inner.gate.awaits_hash(&head, arrival.now_ms, is_administration)? {
+        match takes_body
+            && self.inner.auth.gate.awaits_hash(&head, arrival.now_ms, is_administration)?
+        {
             true => {
                 let spool = (&self.inner.spool, ClientAddress::of(arrival.peer));
                 body.spool(spool, &self.inner.runtime, watch).await.map(Some)
@@ -324,141 +283,11 @@ impl Server {
         }
     }
 
-    /// Of those operations that are decided about by what their bodies, or the store, hold.
-    async fn decide_and_perform<B: Body<Data = Bytes> + Unpin>(
-        &self,
-        request: &Request,
-        admitted: Admitted,
-        body: &mut Incoming<'_, B>,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
-        match request.operation {
-            Operation::ListBuckets => self.list_buckets(request, admitted).await,
-            Operation::CreateBucket => self.create_bucket(request, admitted, body, watch).await,
-            Operation::DeleteObjects => self.delete_objects(request, admitted, body, watch).await,
-            Operation::PutObjectTags => self.put_object_tags(request, admitted, body, watch).await,
-            Operation::PutTarball => self.put_tarball(request, admitted, body, watch).await,
-            Operation::PutRetention | Operation::PutLegalHold => {
-                admitted.asker.check_hope()?;
-                let document = document(request, admitted.payload, body, watch).await?;
-                Box::pin(self.put_protection(request, admitted.asker, &document)).await
-            }
-            other => unreachable!("{other:?} is decided about by its head"),
-        }
-    }
-
-    async fn perform<B: Body<Data = Bytes> + Unpin>(
-        &self,
-        request: &Request,
-        authorized: Authorized,
-        body: &mut B,
-        watch: &Watch,
-    ) -> Result<Answer, Failure> {
-        let is_received = receiving::is_replication(&request.headers);
-        if is_received && authorized.asker().is_site() {
-            Box::pin(self.require_rules_for_sites(request.bucket())).await?;
-        }
-        match request.operation {
-            Operation::PutObject if is_received => {
-                Box::pin(self.receive_version(request, authorized, body, watch)).await
-            }
-            Operation::CopyObject if is_received => Box::pin(self.receive_amendment(request)).await,
-            Operation::DeleteObject if is_received => {
-                Box::pin(self.receive_deletion(request)).await
-            }
-            Operation::HeadBucket => self.head_bucket(request, authorized).await,
-            Operation::DeleteBucket => self.delete_bucket(request, authorized).await,
-            Operation::GetBucketLocation => self.bucket_location(request, authorized).await,
-            Operation::ListObjects => self.list_objects(request, authorized).await,
-            Operation::ListObjectsV2 => self.list_objects_v2(request, authorized).await,
-            Operation::ListObjectVersions => self.list_object_versions(request, authorized).await,
-            Operation::GetObject => self.get_object(request, authorized).await,
-            Operation::HeadObject => self.head_object(request, authorized).await,
-            Operation::GetObjectAttributes => self.object_attributes(request, authorized).await,
-            Operation::PutObject => self.put_object(request, authorized, body, watch).await,
-            Operation::CopyObject => self.copy_object(request, authorized).await,
-            Operation::DeleteObject => self.delete_object(request, authorized).await,
-            Operation::CreateUpload => self.create_upload(request, authorized).await,
-            Operation::PutPart => self.put_part(request, authorized, body, watch).await,
-            Operation::CopyPart => self.copy_part(request, authorized).await,
-            Operation::CompleteUpload => {
-                self.complete_upload(request, authorized, body, watch).await
-            }
-            Operation::AbortUpload => self.abort_upload(request, authorized).await,
-            Operation::ListUploads => self.list_uploads(request, authorized).await,
-            Operation::ListParts => self.list_parts(request, authorized).await,
-            Operation::GetObjectTags => self.get_object_tags(request, authorized).await,
-            Operation::DeleteObjectTags => self.delete_object_tags(request, authorized).await,
-            Operation::GetBucketTags => self.get_bucket_tags(request, authorized).await,
-            Operation::PutBucketTags => {
-                self.put_bucket_tags(request, authorized, body, watch).await
-            }
-            Operation::DeleteBucketTags => self.delete_bucket_tags(request, authorized).await,
-            Operation::GetBucketVersioning => self.get_bucket_versioning(request, authorized).await,
-            Operation::PutBucketVersioning => {
-                self.put_bucket_versioning(request, authorized, body, watch).await
-            }
-            Operation::GetLifecycle => self.get_lifecycle(request, authorized).await,
-            Operation::PutLifecycle => {
-                let document = document(request, authorized, body, watch).await?;
-                Box::pin(self.put_lifecycle(request, &document)).await
-            }
-            Operation::DeleteLifecycle => self.delete_lifecycle(request, authorized).await,
-            Operation::GetReplication => Box::pin(self.get_replication(request)).await,
-            Operation::PutReplication => {
-                let document = document(request, authorized, body, watch).await?;
-                Box::pin(self.put_replication(request, &document)).await
-            }
-            Operation::DeleteReplication => Box::pin(self.delete_replication(request)).await,
-            Operation::GetEncryption => self.get_encryption(request, authorized).await,
-            Operation::PutEncryption => {
-                let document = document(request, authorized, body, watch).await?;
-                self.set_encryption(request.bucket(), &document).await?;
-                Ok(answer::empty(StatusCode::OK))
-            }
-            Operation::DeleteEncryption => self.delete_encryption(request, authorized).await,
-            Operation::GetLock => self.get_lock(request, authorized).await,
-            Operation::PutLock => {
-                self.put_lock(request, &document(request, authorized, body, watch).await?).await
-            }
-            Operation::GetRetention | Operation::GetLegalHold => {
-                self.get_protection(request, authorized).await
-            }
-            Operation::GetBucketPolicy => self.get_bucket_policy(request, authorized).await,
-            Operation::PutBucketPolicy => {
-                self.put_bucket_policy(request, authorized, body, watch).await
-            }
-            Operation::DeleteBucketPolicy => self.delete_bucket_policy(request, authorized).await,
-            Operation::GetBucketPolicyStatus => {
-                self.bucket_policy_status(request, authorized).await
-            }
-            Operation::GetConfiguration(which) => {
-                self.get_configuration(request, authorized, which).await
-            }
-            Operation::PutConfiguration(which) => {
-                self.put_configuration(request, authorized, which, body, watch).await
-            }
-            Operation::DeleteConfiguration(which) => {
-                self.delete_configuration(request, authorized, which).await
-            }
-            Operation::PutAcl => self.put_acl(request, authorized, body, watch).await,
-            Operation::Listen => unreachable!("a listener keeps its request"),
-            Operation::GetNotification => self.get_notification(request, authorized).await,
-            Operation::PutNotification => {
-                self.put_notification(request, authorized, body, watch).await
-            }
-            Operation::DeleteUnset(_) => self.delete_unset(request, authorized).await,
-            Operation::Unset(unset) => self.unset(request, authorized, unset).await,
-            Operation::ListBuckets
-            | Operation::CreateBucket
-            | Operation::DeleteObjects
-            | Operation::PutObjectTags
-            | Operation::PutRetention
-            | Operation::PutLegalHold
-            | Operation::PutTarball => {
-                unreachable!("{:?} is decided about by its content", request.operation)
-            }
-        }
+    /// Whether the request is for the admin API. In a virtual-host request the path is always an
+    /// object key.
+    pub(super) fn is_administration(&self, uri: &Uri, headers: &HeaderMap) -> bool {
+        admin::operation(uri.path()).is_some()
+            && self.inner.endpoint.domains.bucket(headers).is_none()
     }
 }
 

@@ -15,7 +15,15 @@ mod status;
 #[cfg(test)]
 mod tests;
 
+use crate::identity::Identities;
+use crate::object::Store;
+use crate::s3::auth::Authorizer;
+use crate::s3::bucket::BucketApi;
+use crate::s3::events::Notifier;
+use crate::s3::remote::RemoteClient;
+use crate::s3::replication::config::ReplicationConfig;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
@@ -31,14 +39,25 @@ use crate::identity::{Kept, Membership, Site, Unchanged};
 
 /// A snapshot of this site's membership and its peer sites.
 struct League<'a> {
-    server: &'a Server,
+    server: &'a SiteReplicator,
     own: Membership,
     /// By ticket.
     others: BTreeMap<String, Site>,
 }
 
-impl Server {
-    pub(super) async fn manage_sites(
+/// Site replication: keeps IAM and bucket metadata equal across a site group.
+pub(crate) struct SiteReplicator {
+    pub(crate) store: Store,
+    pub(crate) identities: Identities,
+    pub(crate) auth: Rc<Authorizer>,
+    pub(crate) events: Rc<Notifier>,
+    pub(crate) buckets: Rc<BucketApi>,
+    pub(crate) replication: Rc<ReplicationConfig>,
+    pub(crate) client: RemoteClient,
+}
+
+impl SiteReplicator {
+    pub(crate) async fn manage_sites(
         &self,
         (call, query, body): (Call, &Query, &[u8]),
         asking: &Asking<'_>,
@@ -55,24 +74,15 @@ impl Server {
         Ok(answer::json(told))
     }
 
-    /// Also one that has ended.
-    async fn membership(&self) -> Result<Option<Membership>, Failure> {
-        Ok(self.identities().read(Membership::OWN).await?)
-    }
-
-    pub(super) async fn is_site(&self) -> Result<bool, Failure> {
-        Ok(self.membership().await?.is_some_and(|own| !own.has_left))
-    }
-
     async fn league(&self) -> Result<Option<League<'_>>, Failure> {
-        match self.membership().await?.filter(|own| !own.has_left) {
+        match self.replication.membership().await?.filter(|own| !own.has_left) {
             Some(own) => self.league_of(own).await.map(Some),
             None => Ok(None),
         }
     }
 
     async fn league_of(&self, own: Membership) -> Result<League<'_>, Failure> {
-        let kept = self.identities().list_opened::<Site>().await?.into_iter();
+        let kept = self.identities.list_opened::<Site>().await?.into_iter();
         let others = kept.filter(|(ticket, _)| !own.has_left && !own.removed.contains(ticket));
         Ok(League { server: self, others: others.collect(), own })
     }
@@ -82,7 +92,7 @@ impl Server {
         name: &str,
         change: impl FnMut(Option<T>) -> Result<Option<T>, Failure>,
     ) -> Result<(), Failure> {
-        self.identities().change(name, change).await.map_err(|unchanged| match unchanged {
+        self.identities.change(name, change).await.map_err(|unchanged| match unchanged {
             Unchanged::Refused(failure) => failure,
             Unchanged::Failed(error) => error.into(),
         })

@@ -1,6 +1,8 @@
 //! Tags of objects and buckets: how they are written in headers and documents, and their limits.
 //! Tags are kept and shown in the order of their keys.
 
+use crate::s3::bucket::BucketApi;
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -29,14 +31,14 @@ const VALUE_CHARACTERS_MAX: usize = 256;
 /// The setting of a bucket that holds the document of its tags.
 pub(super) const BUCKET_TAGS: &str = "tagging";
 
-impl Server {
-    pub(super) async fn get_object_tags(
+impl ObjectApi {
+    pub(crate) async fn get_object_tags(
         &self,
         request: &Request,
         authorized: Authorized,
     ) -> Result<Answer, Failure> {
         let version = version_asked(request)?;
-        let info = self.store().head(request.bucket(), request.key(), version).await?;
+        let info = self.store.head(request.bucket(), request.key(), version).await?;
         let asked = request.parameter("versionId");
         authorized.check_tags(request.bucket(), request.key(), asked, &info.tags)?;
         let mut answer = answer::xml(document(&info.tags));
@@ -44,7 +46,7 @@ impl Server {
         Ok(answer)
     }
 
-    pub(super) async fn put_object_tags<B: Body<Data = Bytes> + Unpin>(
+    pub(crate) async fn put_object_tags<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         admitted: Admitted,
@@ -58,11 +60,11 @@ impl Server {
         asker.add_tags(&tags);
         let version = request.parameter("versionId");
         let need = Need::of_version(PUT_TAGS, request.bucket(), request.key(), version);
-        self.check(&asker, &need).await?;
+        self.auth.check(&asker, &need).await?;
         self.set_tags(request, &tags, Kind::PutTags, StatusCode::OK).await
     }
 
-    pub(super) async fn delete_object_tags(
+    pub(crate) async fn delete_object_tags(
         &self,
         request: &Request,
         _authorized: Authorized,
@@ -78,25 +80,27 @@ impl Server {
         status: StatusCode,
     ) -> Result<Answer, Failure> {
         let asked = version_asked(request)?;
-        let version = self.store().set_tags(request.bucket(), request.key(), asked, tags).await?;
-        self.announce_unread(request, kind, version).await;
+        let version = self.store.set_tags(request.bucket(), request.key(), asked, tags).await?;
+        self.events.announce_unread(request, kind, version).await;
         let mut answer = answer::empty(status);
         set_version(&mut answer, version);
         Ok(answer)
     }
+}
 
-    pub(super) async fn get_bucket_tags(
+impl BucketApi {
+    pub(crate) async fn get_bucket_tags(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
-        match self.store().bucket_setting(request.bucket(), BUCKET_TAGS).await? {
+        match self.store.bucket_setting(request.bucket(), BUCKET_TAGS).await? {
             Some(kept) => Ok(answer::xml(document(&parse(&kept)?))),
             None => Err(Failure::of(Code::NoSuchTagSet)),
         }
     }
 
-    pub(super) async fn put_bucket_tags<B: Body<Data = Bytes> + Unpin>(
+    pub(crate) async fn put_bucket_tags<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -109,18 +113,18 @@ impl Server {
     }
 
     /// Gives a bucket the tags of a document.
-    pub(super) async fn tag_bucket(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
+    pub(crate) async fn tag_bucket(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
         let tags = parse(document)?;
         check_of_bucket(&tags)?;
-        Ok(self.store().set_bucket_setting(bucket, BUCKET_TAGS, kept_of_bucket(&tags)).await?)
+        Ok(self.store.set_bucket_setting(bucket, BUCKET_TAGS, kept_of_bucket(&tags)).await?)
     }
 
-    pub(super) async fn delete_bucket_tags(
+    pub(crate) async fn delete_bucket_tags(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
-        self.store().set_bucket_setting(request.bucket(), BUCKET_TAGS, None).await?;
+        self.store.set_bucket_setting(request.bucket(), BUCKET_TAGS, None).await?;
         Ok(answer::empty(StatusCode::NO_CONTENT))
     }
 }

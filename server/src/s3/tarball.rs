@@ -13,6 +13,7 @@ mod s2;
 mod unpacked;
 mod writers;
 
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Annex;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
@@ -72,8 +73,8 @@ fn is_true(headers: &HeaderMap, name: &str) -> bool {
     headers.get(name).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))
 }
 
-impl Server {
-    pub(super) async fn put_tarball<B: Body<Data = Bytes> + Unpin>(
+impl ObjectApi {
+    pub(crate) async fn put_tarball<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         admitted: Admitted,
@@ -85,7 +86,7 @@ impl Server {
         self.store_to_write(&request.headers)?;
         let annex = async {
             let annex = self.annex_asked(request.bucket(), &request.headers).await?;
-            self.check_acl(request.bucket(), &request.headers).await.map(|()| annex)
+            self.auth.check_acl(request.bucket(), &request.headers).await.map(|()| annex)
         };
         let plan = Plan::of(request, annex.await)?;
         if asker.is_root() {
@@ -94,7 +95,7 @@ impl Server {
         let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
         checked_size(&expected)?;
         let body = RequestBody::new(body, watch, expected);
-        let mut unpacked = Unpacked::new(body, self.inner.runtime.clone());
+        let mut unpacked = Unpacked::new(body, self.store.runtime().clone());
         watch.reserve(ENTRIES_BYTES + unpacked.decoder_bytes().await?).await?;
         let mut entries = Entries::new(unpacked);
         self.write_entries(&asker, &plan, &mut entries).await?;
@@ -160,7 +161,7 @@ impl Server {
             Some(denial) => Err(denial),
             None => {
                 let target = (plan.bucket, &plan.request.key()[..]);
-                self.check_write(asker, target, &plan.headers, &plan.tags).await?;
+                self.auth.check_write(asker, target, &plan.headers, &plan.tags).await?;
                 plan.annex().map(drop)
             }
         }
@@ -175,12 +176,12 @@ impl Server {
         let (Request { occasion, headers, .. }, key) = (plan.request, put.key.clone());
         let what = (Kind::Put, plan.bucket, &key[..]);
         let metadata =
-            if self.is_wanted(occasion, what) { put.metadata.clone() } else { Vec::new() };
+            if self.events.is_wanted(occasion, what) { put.metadata.clone() } else { Vec::new() };
         let store = self.store_to_write(headers).expect("that was checked at the beginning");
         let store = store.for_client(plan.request.is_anonymous);
         let annex = plan.annex().expect("that was checked before the first entry").clone();
         let written = store.put_annexed(put, annex, content).await?;
-        self.announce_of((occasion, headers), what, || Version::written(&written, metadata));
+        self.events.announce_of((occasion, headers), what, || Version::written(&written, metadata));
         Ok(())
     }
 
@@ -197,7 +198,7 @@ impl Server {
         let Some(key) = plan.key(entry)? else { return Ok(None) };
         check_size(entry.size)?;
         let headers = plan.headers(entry)?;
-        self.check_write(asker, (plan.bucket, key.as_bytes()), &headers, &plan.tags).await?;
+        self.auth.check_write(asker, (plan.bucket, key.as_bytes()), &headers, &plan.tags).await?;
         Ok(Some(Put {
             bucket: plan.bucket.to_owned(),
             key: Bytes::from(key),

@@ -6,6 +6,8 @@
 //! requests with a body may use only half of the share, because their senders control how long they
 //! last.
 
+use super::tally::Flight;
+use std::cell::Cell;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -82,6 +84,25 @@ impl Drop for Counted {
     }
 }
 
+/// One core's view of `api requests_max`.
+pub(crate) struct RequestLimit {
+    pub(super) throttle: Throttle,
+    pub(super) requests_max: Cell<Option<NonZero<usize>>>,
+}
+
+impl RequestLimit {
+    pub(crate) fn throttle(
+        &self,
+        flight: &Flight,
+        is_anonymous_upload: bool,
+    ) -> Result<(), Failure> {
+        if let Some(requests_max) = self.requests_max.get() {
+            flight.holds(self.throttle.ticket(requests_max, is_anonymous_upload)?);
+        }
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -110,7 +131,7 @@ mod tests {
         let session = world.send_to_console(&of_page("/api/session"), shown.as_bytes());
         let cookie = session.header("set-cookie").split(';').next().expect("a cookie");
         world.adjust(&[("MINIO_API_REQUESTS_MAX", "1")]);
-        let ticket = world.server().inner.throttle.ticket(NonZero::<usize>::MIN, false);
+        let ticket = world.server().request_limit().throttle.ticket(NonZero::<usize>::MIN, false);
         let wanted = br#"wanted={"bucket":"bucket","prefix":"","names":["a"]}"#;
         let pipe = world.begin_at_console(&of_page("/api/archive").with("cookie", cookie), wanted);
         let has_arrived = || {

@@ -4,6 +4,9 @@
 //! Invariants: no response contains a secret. A new tier or new credentials must pass a probe. A
 //! tier's location never changes. A tier that a version still uses can be removed only by force.
 
+use crate::identity::Identities;
+use crate::object::Store;
+use crate::s3::remote::RemoteClient;
 use std::rc::Rc;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -31,55 +34,22 @@ use crate::object::{Carrier, Span, Trip};
 
 const PROBE: &[u8] = b"This is written to check a tier, and can be removed.";
 
-impl Server {
-    pub(super) async fn manage_tiers(
-        &self,
-        call: tiers::Call<'_>,
-        query: &Query,
-        body: &[u8],
-    ) -> Result<Answer, Failure> {
-        match call {
-            tiers::Call::List => {
-                let all = self.identities().list::<Tier>().await?;
-                let told: Value = all.iter().map(|(name, tier)| tiers::told(name, tier)).collect();
-                return Ok(answer::json(told.to_string()));
-            }
-            tiers::Call::Usage => {
-                let (all, usage) =
-                    (self.identities().list::<Tier>().await?, self.store().tier_usage().await?);
-                let of = |name: &String| usage.get(name).copied().unwrap_or_default();
-                let told: Value = all
-                    .iter()
-                    .map(|(name, tier)| tiers::told_usage(name, tier, of(name)))
-                    .collect();
-                return Ok(answer::json(told.to_string()));
-            }
-            tiers::Call::Add => self.add_tier(tiers::parse(body)?).await?,
-            tiers::Call::Update(name) => {
-                let ((access_key, secret), former) =
-                    (tiers::parse_credentials(body)?, self.tier(name).await?);
-                let tier = Tier { access_key, secret, ..former.clone() };
-                self.check_tier(&tier).await.map_err(refusal)?;
-                self.exchange_tier(name, Some(&former), Some(&tier)).await?;
-            }
-            tiers::Call::Check(name) => {
-                self.check_tier(&self.tier(name).await?).await.map_err(refusal)?
-            }
-            tiers::Call::Remove(name) => {
-                self.remove_tier(name, query.get("force") == Some("true")).await?
-            }
-        }
-        Ok(answer::empty(StatusCode::NO_CONTENT))
+/// The remote tiers of the deployment.
+pub(crate) struct Tiers {
+    pub(crate) store: Store,
+    pub(crate) identities: Identities,
+    pub(crate) client: RemoteClient,
+}
+
+impl Tiers {
+    pub(crate) async fn tier(&self, name: &str) -> Result<Tier, Failure> {
+        Ok(self.identities.read(name).await?.ok_or(Refusal::from(Reason::TierMissing))?)
     }
 
-    async fn tier(&self, name: &str) -> Result<Tier, Failure> {
-        Ok(self.identities().read(name).await?.ok_or(Refusal::from(Reason::TierMissing))?)
-    }
-
-    async fn add_tier(&self, (name, mut tier): (String, Tier)) -> Result<(), Failure> {
-        self.store().require_all_upgraded("a tier").await?;
+    pub(crate) async fn add_tier(&self, (name, mut tier): (String, Tier)) -> Result<(), Failure> {
+        self.store.require_all_upgraded("a tier").await?;
         check_bucket_name(&tier.bucket)?;
-        if self.identities().read::<Tier>(&name).await?.is_some() {
+        if self.identities.read::<Tier>(&name).await?.is_some() {
             return Err(Refusal::from(Reason::TierExists).into());
         }
         match self.check_tier(&tier).await {
@@ -93,9 +63,9 @@ impl Server {
         self.exchange_tier(&name, None, Some(&tier)).await
     }
 
-    async fn remove_tier(&self, name: &str, is_forced: bool) -> Result<(), Failure> {
-        let Some(tier) = self.identities().read::<Tier>(name).await? else { return Ok(()) };
-        let check = async || match !is_forced && self.store().needs_tier(name).await? {
+    pub(crate) async fn remove_tier(&self, name: &str, is_forced: bool) -> Result<(), Failure> {
+        let Some(tier) = self.identities.read::<Tier>(name).await? else { return Ok(()) };
+        let check = async || match !is_forced && self.store.needs_tier(name).await? {
             true => Err(Failure::from(Refusal::from(Reason::TierNeeded))),
             false => Ok(()),
         };
@@ -109,7 +79,7 @@ impl Server {
         Ok(())
     }
 
-    async fn exchange_tier(
+    pub(crate) async fn exchange_tier(
         &self,
         name: &str,
         from: Option<&Tier>,
@@ -120,36 +90,22 @@ impl Server {
             (false, None) => Err(Refusal::from(Reason::TierExists).into()),
             (false, Some(_)) => Err(Failure::of(Code::OperationAborted)),
         };
-        self.identities().change(name, change).await.map_err(|unchanged| match unchanged {
+        self.identities.change(name, change).await.map_err(|unchanged| match unchanged {
             Unchanged::Failed(error) => error.into(),
             Unchanged::Refused(failure) => failure,
         })
     }
 
-    /// Fails unless every tier that the rules name exists.
-    pub(super) async fn check_tiers_of(&self, rules: &Rules) -> Result<(), Failure> {
-        let mut named = rules.0.iter().flat_map(|rule| rule.tiers()).peekable();
-        if named.peek().is_none() {
-            return Ok(());
-        }
-        let all = self.identities().list::<Tier>().await?;
-        let Some(name) = named.find(|name| all.iter().all(|(there, _)| there != name)) else {
-            return Ok(());
-        };
-        let reason = format!("There is no tier {name}; add it with `mc ilm tier add` first.");
-        Err(Failure::told(Code::InvalidStorageClass, "Invalid storage class.", reason))
-    }
-
     /// Returns the store's tier transport. It references the server weakly, because the server owns
     /// the store.
-    pub(super) fn carrier(&self) -> Carrier {
-        let inner = Rc::downgrade(&self.inner);
+    pub(super) fn carrier(self: &Rc<Self>) -> Carrier {
+        let tiers = Rc::downgrade(self);
         Rc::new(move |name, trip| {
-            let server = inner.upgrade().map(|inner| Self { inner });
+            let server = tiers.upgrade();
             let carry = async move {
                 let server = server.ok_or("the node is stopping")?;
                 let tier = server
-                    .identities()
+                    .identities
                     .read::<Tier>(&name)
                     .await
                     .map_err(|error| error.to_string())?;
@@ -169,8 +125,8 @@ impl Server {
         })
     }
 
-    async fn check_tier(&self, tier: &Tier) -> Result<(), Trouble> {
-        let name = format!("probe-{:032x}", self.inner.runtime.random_u128());
+    pub(crate) async fn check_tier(&self, tier: &Tier) -> Result<(), Trouble> {
+        let name = format!("probe-{:032x}", self.store.runtime().random_u128());
         self.send_parcel(tier, &name, Bytes::from_static(PROBE), Md5::digest(PROBE).into()).await?;
         let fetched =
             self.fetch_parcel(tier, &name, Span { start: 1, end: PROBE.len() as u64 }).await;
@@ -214,7 +170,7 @@ impl Server {
     }
 
     async fn ask_tier(&self, tier: &Tier, call: Call) -> Result<Bytes, Trouble> {
-        Ok(Remote { server: self, target: &tier.as_target() }.ask(call).await?.body)
+        Ok(Remote { client: &self.client, target: &tier.as_target() }.ask(call).await?.body)
     }
 }
 
@@ -226,7 +182,7 @@ fn call(method: Method, tier: &Tier, name: &str) -> Call {
     Call::of_object(method, &key.into(), String::new())
 }
 
-fn refusal(trouble: Trouble) -> Refusal {
+pub(super) fn refusal(trouble: Trouble) -> Refusal {
     let reason = match trouble.code.as_str() {
         "NoSuchBucket" => Reason::TierBucketMissing,
         "AccessDenied" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {

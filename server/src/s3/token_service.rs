@@ -6,6 +6,12 @@ pub(super) mod browser;
 mod guests;
 pub(super) mod pages;
 
+use crate::identity::Identities;
+use crate::s3::auth::Authorizer;
+use crate::s3::location::Endpoint;
+use crate::sign_in::ldap;
+use crate::sign_in::openid;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -51,13 +57,23 @@ fn names_action(uri: &Uri) -> bool {
     uri.query().unwrap_or_default().split('&').any(|pair| pair.starts_with("Action="))
 }
 
-impl Server {
-    pub(super) async fn make_token<B: Body<Data = Bytes> + Unpin>(
+/// The security token service (STS).
+pub(crate) struct TokenService {
+    pub(crate) runtime: RuntimeHandle,
+    pub(crate) identities: Identities,
+    pub(crate) auth: Rc<Authorizer>,
+    pub(crate) endpoint: Rc<Endpoint>,
+    pub(crate) verifier: openid::Verifier,
+    pub(crate) directories: Rc<ldap::Client>,
+}
+
+impl TokenService {
+    pub(crate) async fn make_token(
         &self,
         uri: &Uri,
         (headers, body_sha256): (&HeaderMap, Option<&str>),
         arrival: Arrival,
-        body: &mut Incoming<'_, B>,
+        body: &mut Incoming<'_>,
         watch: &Watch,
     ) -> Result<Answer, Failure> {
         let target = Target::parse(uri.path(), uri.query())?;
@@ -75,9 +91,9 @@ impl Server {
             return self.let_in(&form, arrival).await;
         }
         let signer = async || {
-            let claimant = self.claimant(&head).await?;
+            let claimant = self.auth.claimant(&head).await?;
             let head = Head { claimant: claimant.as_ref(), ..head };
-            self.inner.gate.owner_of_token(&head, arrival.now_ms)
+            self.auth.gate.owner_of_token(&head, arrival.now_ms)
         };
         let (owner, payload) = signer().await?;
         watch.authenticated(&owner.name);
@@ -100,7 +116,7 @@ impl Server {
         }
         let wanted = Wanted::read(&form)?;
         let lasting = Duration::from_secs(wanted.seconds.unwrap_or(SECONDS));
-        let (identities, holder) = (&self.inner.identities, Holder::User(&owner.name));
+        let (identities, holder) = (&self.identities, Holder::User(&owner.name));
         let made = identities.make_temporary(holder, lasting, wanted.policy).await?;
         let told = document("AssumeRoleResponse", "AssumeRoleResult", &made, assumed_user);
         Ok(answer::xml(told))

@@ -1,6 +1,7 @@
 //! Handles configuration that clients routinely query but that is never set here. It returns S3's
 //! "no such" codes or empty documents, and the fixed private ACL.
 
+use crate::s3::bucket::BucketApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -20,8 +21,8 @@ use super::versioning::version_asked;
 use super::watch::Watch;
 use super::xml::{self, Writer};
 
-impl Server {
-    pub(super) async fn unset(
+impl BucketApi {
+    pub(crate) async fn unset(
         &self,
         request: &Request,
         _authorized: Authorized,
@@ -32,7 +33,7 @@ impl Server {
     }
 
     /// There is nothing to remove.
-    pub(super) async fn delete_unset(
+    pub(crate) async fn delete_unset(
         &self,
         request: &Request,
         _authorized: Authorized,
@@ -42,7 +43,7 @@ impl Server {
     }
 
     /// Accepts only the private ACL, as a canned ACL or a document.
-    pub(super) async fn put_acl<B: Body<Data = Bytes> + Unpin>(
+    pub(crate) async fn put_acl<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -52,7 +53,7 @@ impl Server {
         let canned = request.header("x-amz-acl").map(str::to_owned);
         let document = document(request, authorized, body, watch).await?;
         self.check_exists(request).await?;
-        self.check_acl(request.bucket(), &request.headers).await?;
+        self.auth.check_acl(request.bucket(), &request.headers).await?;
         let is_private = match canned.as_deref() {
             Some("private" | "bucket-owner-full-control") => true,
             Some(_) => false,
@@ -68,10 +69,10 @@ impl Server {
     async fn check_exists(&self, request: &Request) -> Result<(), Failure> {
         let bucket = request.bucket();
         match &request.target.key {
-            None => drop(self.store().bucket(bucket).await?),
+            None => drop(self.store.bucket(bucket).await?),
             Some(key) => {
                 let version = version_asked(request)?;
-                drop(self.store().head(bucket, key, version).await?);
+                drop(self.store.head(bucket, key, version).await?);
             }
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Handles ListMultipartUploads and ListParts.
 
+use crate::s3::bucket::BucketApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -22,8 +23,8 @@ use crate::object::{
 /// A page has at most so many uploads and common prefixes, or parts.
 const ENTRIES_MAX: u32 = 1000;
 
-impl Server {
-    pub(super) async fn list_uploads(
+impl BucketApi {
+    pub(crate) async fn list_uploads(
         &self,
         request: &Request,
         _authorized: Authorized,
@@ -31,7 +32,7 @@ impl Server {
         let page = UploadsPage::of(request)?;
         let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
         let listing = if page.limit == 0 {
-            self.store().bucket(request.bucket()).await?;
+            self.store.bucket(request.bucket()).await?;
             UploadListing::default()
         } else {
             let list = ListUploads {
@@ -41,12 +42,12 @@ impl Server {
                 after: page.after(),
                 limit: page.limit,
             };
-            self.store().list_uploads(list).await?
+            self.store.list_uploads(list).await?
         };
         Ok(answer::xml(page.document(&listing)))
     }
 
-    pub(super) async fn list_parts(
+    pub(crate) async fn list_parts(
         &self,
         request: &Request,
         _authorized: Authorized,
@@ -54,7 +55,7 @@ impl Server {
         let limit = limit(request, "max-parts", ENTRIES_MAX)?;
         let after = part_marker(request.parameter("part-number-marker"))?;
         let (bucket, key, id) = (request.bucket(), request.key(), upload_id(request));
-        let listing = self.store().list_parts(bucket, key, id, after, limit).await?;
+        let listing = self.store.list_parts(bucket, key, id, after, limit).await?;
         Ok(answer::xml(parts_document(request, after, limit, &listing)?))
     }
 }

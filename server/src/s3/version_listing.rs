@@ -1,5 +1,6 @@
 //! ListObjectVersions: every version and delete marker, in order of keys, the newest of a key first.
 
+use crate::s3::bucket::BucketApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -28,8 +29,8 @@ struct Page<'a> {
     shown: Shown,
 }
 
-impl Server {
-    pub(super) async fn list_object_versions(
+impl BucketApi {
+    pub(crate) async fn list_object_versions(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -38,7 +39,7 @@ impl Server {
         let after = page.after()?;
         check_key(page.prefix.as_bytes())?;
         let listing = if page.limit == 0 {
-            self.store().bucket(request.bucket()).await?;
+            self.store.bucket(request.bucket()).await?;
             VersionListing::default()
         } else {
             let list = ListVersions {
@@ -48,7 +49,7 @@ impl Server {
                 after,
                 limit: page.limit,
             };
-            self.store().list_versions(list).await?
+            self.store.list_versions(list).await?
         };
         let objects = listing.entries.iter().filter_map(|entry| match entry {
             ListedVersion::Version { object, name, .. } => Some((object, Some(name.to_string()))),

@@ -1,5 +1,6 @@
 //! The versioning of a bucket, and how versions are named in requests and answers.
 
+use crate::s3::bucket::BucketApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -24,18 +25,18 @@ pub(super) const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-dele
 
 const EXCLUDED_PREFIXES_MAX: usize = 10;
 
-impl Server {
-    pub(super) async fn get_bucket_versioning(
+impl BucketApi {
+    pub(crate) async fn get_bucket_versioning(
         &self,
         request: &Request,
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
-        let bucket = self.store().bucket(request.bucket()).await?;
+        let bucket = self.store.bucket(request.bucket()).await?;
         refuse_own_source(&request.headers, &bucket)?;
         Ok(answer::xml(configuration(&bucket)))
     }
 
-    pub(super) async fn put_bucket_versioning<B: Body<Data = Bytes> + Unpin>(
+    pub(crate) async fn put_bucket_versioning<B: Body<Data = Bytes> + Unpin>(
         &self,
         request: &Request,
         authorized: Authorized,
@@ -47,7 +48,7 @@ impl Server {
         if names_device {
             return Err(no_mfa());
         }
-        self.store().set_versioning(request.bucket(), versioning, exempt).await?;
+        self.store.set_versioning(request.bucket(), versioning, exempt).await?;
         Ok(answer::empty(StatusCode::OK))
     }
 }

@@ -1,5 +1,6 @@
 //! Reports the caller's permissions, which consoles read before they show a page.
 
+use crate::s3::administration::AdminApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -16,17 +17,17 @@ use crate::s3::auth::Asker;
 use crate::s3::error::Failure;
 use crate::s3::{Server, iso};
 
-impl Server {
+impl AdminApi {
     /// Returns the caller's name and policy, and the deployment's layout if the caller may see it.
     pub(super) async fn account(
         &self,
         (asking, secret): (&Asking<'_>, &Secret),
         now_ms: u64,
     ) -> Result<Value, Failure> {
-        let (runtime, identities) = (&self.inner.runtime, &self.inner.identities);
+        let (runtime, identities) = (self.store.runtime(), &self.identities);
         let (parameters, is_reserved) =
-            (&Parameters::default(), &|name: &str| self.inner.gate.is_reserved(name));
-        let directories = &self.inner.directories;
+            (&Parameters::default(), &|name: &str| self.auth.gate.is_reserved(name));
+        let directories = &self.directories;
         let context = Context {
             runtime,
             identities,
@@ -40,7 +41,7 @@ impl Server {
         let policy = context.own_policy().await?;
         let backend = match asking.may(Action::ServerInfo) {
             true => {
-                let told = (self.inner.admin)(Question::StorageInfo).await?;
+                let told = (self.admin)(Question::StorageInfo).await?;
                 let told: Value = serde_json::from_str(&told).expect("it was written here");
                 told["Backend"].clone()
             }
@@ -53,8 +54,8 @@ impl Server {
     /// Returns the buckets visible to the caller, with their usage and the caller's access to each.
     pub(super) async fn buckets_of(&self, asker: &mut Asker) -> Result<Value, Failure> {
         let mut told = Vec::new();
-        for (bucket, usage) in self.inner.census.take(self.store()).await.used {
-            let access = self.access(asker, &bucket.name).await?;
+        for (bucket, usage) in self.census.take(&self.store).await.used {
+            let access = self.auth.access(asker, &bucket.name).await?;
             if !access.reads && !access.writes {
                 continue;
             }

@@ -1,5 +1,6 @@
 //! Reads and writes admin API bodies, with encryption where the call requires it.
 
+use crate::s3::administration::AdminApi;
 use std::sync::Arc;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -47,7 +48,7 @@ impl<B: Body<Data = Bytes> + Unpin> Sent<'_, B> {
     }
 }
 
-impl Server {
+impl AdminApi {
     /// Reads the request body and, if it is encrypted, decrypts it with the caller's `secret`.
     pub(super) async fn carried<B: Body<Data = Bytes> + Unpin>(
         &self,
@@ -74,9 +75,9 @@ impl Server {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let turn = Arc::clone(&self.inner.key_derivation).lock_owned().await;
-        let (runtime, (finish, finished)) = (self.inner.runtime.clone(), oneshot::channel());
-        self.inner.runtime.spawn(async move {
+        let turn = Arc::clone(&self.key_derivation).lock_owned().await;
+        let (runtime, (finish, finished)) = (self.store.runtime().clone(), oneshot::channel());
+        self.store.runtime().spawn(async move {
             drop(finish.send(runtime.aside(work).await));
             drop(turn);
         });

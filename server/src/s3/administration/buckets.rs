@@ -1,6 +1,7 @@
 //! Exports and imports bucket configuration. Each imported document is validated as its own S3
 //! request would be.
 
+use crate::s3::administration::AdminApi;
 use std::collections::BTreeMap;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -39,7 +40,7 @@ const KEPT: [(Document, &str); 5] = [
     (Document::PublicAccess, Configuration::PublicAccess.setting()),
 ];
 
-impl Server {
+impl AdminApi {
     /// Exports or imports the configuration of the `named` bucket, or of all buckets.
     pub(super) async fn move_settings(
         &self,
@@ -53,12 +54,12 @@ impl Server {
                 serde_json::to_vec(&outcome).expect("names are texts")
             }
             Call::Quota => {
-                let bucket = self.store().bucket(&named.unwrap_or_default()).await?;
+                let bucket = self.store.bucket(&named.unwrap_or_default()).await?;
                 quota::document(bucket.quota_bytes)
             }
             Call::SetQuota => {
                 let bytes_max = quota::parse(body)?;
-                self.store().set_quota(&named.unwrap_or_default(), bytes_max).await?;
+                self.store.set_quota(&named.unwrap_or_default(), bytes_max).await?;
                 Vec::new()
             }
         };
@@ -67,8 +68,8 @@ impl Server {
 
     async fn export_settings(&self, named: Option<String>) -> Result<Vec<u8>, Failure> {
         let buckets = match named {
-            Some(name) => vec![self.store().bucket(&name).await?],
-            None => self.store().buckets().await?,
+            Some(name) => vec![self.store.bucket(&name).await?],
+            None => self.store.buckets().await?,
         };
         let mut documents = Vec::new();
         for bucket in buckets {
@@ -92,21 +93,21 @@ impl Server {
         if let Some(lock) = bucket.lock {
             documents.push((path(Document::ObjectLock), lock_document(lock).into_bytes()));
         }
-        if let Some((rules, presentation)) = self.store().presented_rules(&bucket.name).await? {
+        if let Some((rules, presentation)) = self.store.presented_rules(&bucket.name).await? {
             let text = lifecycle::document::write(&rules, &presentation.filters);
             documents.push((path(Document::Lifecycle), text.into_bytes()));
         }
-        if let Some(text) = self.encryption_document(bucket).await? {
+        if let Some(text) = self.buckets.encryption_document(bucket).await? {
             documents.push((path(Document::Encryption), text.into_bytes()));
         }
         if bucket.quota_bytes.is_some() {
             documents.push((path(Document::Quota), quota::document(bucket.quota_bytes)));
         }
         // As MinIO tells it: of every bucket, so no archive is empty.
-        let notification = self.notification(&bucket.name).await?;
+        let notification = self.events.notification(&bucket.name).await?;
         documents.push((path(Document::Notification), notification.into_bytes()));
         for (document, setting) in KEPT {
-            let kept = self.store().bucket_setting(&bucket.name, setting).await?;
+            let kept = self.store.bucket_setting(&bucket.name, setting).await?;
             documents.extend(kept.map(|text| (path(document), text.to_vec())));
         }
         Ok(documents)
@@ -163,10 +164,10 @@ impl Server {
 
     async fn have_bucket(&self, name: &str) -> Result<(), Failure> {
         check_bucket_name(name)?;
-        match self.store().create_bucket(name).await {
+        match self.store.create_bucket(name).await {
             Ok(_) => {
                 let nobody = (&Occasion::default(), &HeaderMap::new());
-                self.announce_of(nobody, (Kind::BucketCreated, name, b""), Version::default);
+                self.events.announce_of(nobody, (Kind::BucketCreated, name, b""), Version::default);
                 Ok(())
             }
             Err(object::Error::BucketExists) => Ok(()),
@@ -184,22 +185,24 @@ impl Server {
         match document {
             Document::Versioning => {
                 let (versioning, exempt) = versioning::parse(&text)?;
-                Ok(self.store().set_versioning(bucket, versioning, exempt).await?)
+                Ok(self.store.set_versioning(bucket, versioning, exempt).await?)
             }
-            Document::Policy => self.set_policy_as_minio(bucket, text.into()).await,
-            Document::Tagging => self.tag_bucket(bucket, &text).await,
-            Document::Cors => self.configure_bucket(bucket, Configuration::Cors, &text).await,
+            Document::Policy => self.buckets.set_policy_as_minio(bucket, text.into()).await,
+            Document::Tagging => self.buckets.tag_bucket(bucket, &text).await,
+            Document::Cors => {
+                self.buckets.configure_bucket(bucket, Configuration::Cors, &text).await
+            }
             Document::Ownership => {
-                self.configure_bucket(bucket, Configuration::Ownership, &text).await
+                self.buckets.configure_bucket(bucket, Configuration::Ownership, &text).await
             }
             Document::PublicAccess => {
-                self.configure_bucket(bucket, Configuration::PublicAccess, &text).await
+                self.buckets.configure_bucket(bucket, Configuration::PublicAccess, &text).await
             }
-            Document::Notification => self.set_notification(bucket, &text).await,
-            Document::Lifecycle => self.set_lifecycle(bucket, &text, None).await,
-            Document::Encryption => self.set_encryption(bucket, &text).await,
-            Document::Quota => Ok(self.store().set_quota(bucket, quota::parse(&text)?).await?),
-            Document::ObjectLock => self.import_lock(bucket, &text).await,
+            Document::Notification => self.events.set_notification(bucket, &text).await,
+            Document::Lifecycle => self.buckets.set_lifecycle(bucket, &text, None).await,
+            Document::Encryption => self.buckets.set_encryption(bucket, &text).await,
+            Document::Quota => Ok(self.store.set_quota(bucket, quota::parse(&text)?).await?),
+            Document::ObjectLock => self.buckets.import_lock(bucket, &text).await,
             // MinIO writes it of every bucket, and in XML whatever its name says.
             Document::Targets
                 if xml::parse(&text, "BucketTargets").is_ok_and(|all| all.children.is_empty()) =>

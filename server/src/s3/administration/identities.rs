@@ -1,5 +1,6 @@
 //! Handles admin API calls for users, groups, policies and service accounts.
 
+use crate::s3::administration::AdminApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -14,7 +15,7 @@ use crate::s3::answer::Answer;
 use crate::s3::error::Failure;
 use crate::s3::target::Query;
 
-impl Server {
+impl AdminApi {
     /// Runs an IAM call. `secret` is the secret key of the authorized caller.
     pub(super) async fn manage(
         &self,
@@ -23,10 +24,9 @@ impl Server {
         now_ms: u64,
     ) -> Result<Answer, Failure> {
         let parameters = &parameters(query);
-        let (runtime, identities, gate) =
-            (&self.inner.runtime, &self.inner.identities, &self.inner.gate);
+        let (runtime, identities, gate) = (self.store.runtime(), &self.identities, &self.auth.gate);
         let is_reserved = &|name: &str| gate.is_reserved(name);
-        let directories = &self.inner.directories;
+        let directories = &self.directories;
         let context = Context {
             runtime,
             identities,

@@ -1,6 +1,7 @@
 //! Streams activity from all nodes to admin clients, one line per entry. A stream lasts while its
 //! subscriber is connected and authorized.
 
+use crate::s3::administration::AdminApi;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ const LOOKS_IN_SILENCE: usize = 4;
 const BLANK: &str = " ";
 
 struct Onlooker {
-    server: Server,
+    server: Rc<AdminApi>,
     signed: Signed,
     /// What it has to be allowed.
     action: Action,
@@ -38,9 +39,14 @@ struct Onlooker {
     seen: Vec<u64>,
 }
 
-impl Server {
-    pub(super) async fn show(&self, view: View, signed: Signed, action: Action) -> Answer {
-        let told = (self.inner.look)(view.topic, Vec::new()).await;
+impl AdminApi {
+    pub(super) async fn show(
+        self: &Rc<Self>,
+        view: View,
+        signed: Signed,
+        action: Action,
+    ) -> Answer {
+        let told = (self.look)(view.topic, Vec::new()).await;
         let begin = BLANK.to_owned() + &view.begin(&told);
         let onlooker =
             Onlooker { server: self.clone(), signed, action, view, seen: moments(&told) };
@@ -56,7 +62,7 @@ impl Server {
 
     /// Streams the requested number of background scan reports, or indefinitely if no number is
     /// given.
-    pub(super) fn tell_of_scanning(&self, signed: Signed) -> Answer {
+    pub(super) fn tell_of_scanning(self: &Rc<Self>, signed: Signed) -> Answer {
         let (parameters, signed) = (parameters(&signed.target.query), Rc::new(signed));
         let times = parameters.one("n").parse::<u64>().ok().filter(|times| *times > 0);
         let interval = nanos(parameters.one("interval")).unwrap_or_default();
@@ -70,11 +76,11 @@ impl Server {
                     return None;
                 }
                 if turn > 1 {
-                    server.inner.runtime.sleep(interval).await;
+                    server.store.runtime().sleep(interval).await;
                 }
                 let question = Question::Scanning { hosts, is_last: times == Some(turn) };
                 server.may_still(&signed, question.actions()).await.ok()?;
-                let told = (server.inner.admin)(question).await.ok()?;
+                let told = (server.admin)(question).await.ok()?;
                 Some((Bytes::from(told + "\n"), turn + 1))
             }
         });
@@ -88,8 +94,8 @@ impl Onlooker {
     /// `None` once it may not look any more.
     async fn next(&mut self) -> Option<Bytes> {
         for _ in 0..LOOKS_IN_SILENCE {
-            self.server.inner.runtime.sleep(INTERVAL).await;
-            let told = (self.server.inner.look)(self.view.topic, self.seen.clone()).await;
+            self.server.store.runtime().sleep(INTERVAL).await;
+            let told = (self.server.look)(self.view.topic, self.seen.clone()).await;
             match self.server.may_still(&self.signed, &[self.action]).await {
                 Ok(()) => {}
                 // Nothing is decided: the same lines are asked for again.

@@ -1,5 +1,6 @@
 //! Reports the node's external services and notification target ARNs for `mc admin info`.
 
+use crate::s3::administration::AdminApi;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
@@ -18,12 +19,12 @@ use crate::{events, webhook};
 /// The rest is worth knowing while drives, the directory or webhooks do not answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-impl Server {
+impl AdminApi {
     pub(super) async fn info(&self) -> Result<String, Failure> {
         let (info, ldap, webhooks) =
-            join3((self.inner.admin)(Question::Info), self.ldap(), self.webhooks()).await;
+            join3((self.admin)(Question::Info), self.ldap(), self.webhooks()).await;
         let mut info: Value = serde_json::from_str(&info?).expect("it was written here");
-        let region = self.region().unwrap_or_default();
+        let region = self.auth.region().unwrap_or_default();
         let targets = |subsystem| webhooks.keys().filter(move |name| name.starts_with(subsystem));
         let told = |subsystem, called: fn(&str) -> &str| -> Vec<Value> {
             let one = |name: &String| json!({ called(name): status(webhooks[name]) });
@@ -35,10 +36,10 @@ impl Server {
             "logger": told("logger_webhook", |name| name),
             "audit": told("audit_webhook", |name| name),
         });
-        if self.inner.identities.master_key().is_some() {
+        if self.identities.master_key().is_some() {
             services["kmsStatus"] = json!([{ "status": "online", "endpoint": "127.0.0.1" }]);
         }
-        if self.inner.events.targets.are_there() {
+        if self.events.targets.are_there() {
             services["notifications"] = json!([{ "webhook": told(events::SUBSYSTEM, events::id) }]);
             info["sqsARN"] =
                 targets(events::SUBSYSTEM).map(|name| events::arn(&region, name)).collect();
@@ -49,9 +50,9 @@ impl Server {
 
     /// Whether each is online, by name. One to which nothing was sent of late may have gone unnoticed.
     async fn webhooks(&self) -> BTreeMap<String, bool> {
-        self.inner.settings.await_first_look().await;
-        let (runtime, transport) = (&self.inner.runtime, &*self.inner.errands);
-        let endpoints = self.inner.endpoints.borrow().clone();
+        self.settings.await_first_look().await;
+        let (runtime, transport) = (self.store.runtime(), &*self.errands);
+        let endpoints = self.endpoints.borrow().clone();
         let looks = endpoints.into_iter().map(async |(name, origin)| {
             let is_online = match origin.parse() {
                 Ok(origin) if webhook::is_online(&name) => {
@@ -67,15 +68,15 @@ impl Server {
     async fn ldap(&self) -> Value {
         let mut told = json!({});
         let look = async {
-            if let Ok(providers) = self.inner.identities.providers().await
+            if let Ok(providers) = self.identities.providers().await
                 && let Some(directory) = &providers.ldap
             {
                 // It stays so where patience ends first.
                 told = status(false);
-                told = status(self.inner.directories.reaches(directory).await);
+                told = status(self.directories.reaches(directory).await);
             }
         };
-        select(pin!(look), pin!(self.inner.runtime.sleep(PATIENCE))).await;
+        select(pin!(look), pin!(self.store.runtime().sleep(PATIENCE))).await;
         told
     }
 }

@@ -1,5 +1,6 @@
 //! Handles admin API calls for server settings, including identity providers.
 
+use crate::s3::administration::AdminApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -17,7 +18,7 @@ use crate::s3::target::Query;
 /// Tells clients that no restart is needed.
 const APPLIED: HeaderName = HeaderName::from_static("x-minio-config-applied");
 
-impl Server {
+impl AdminApi {
     /// Runs a settings call. Bodies are encrypted with the authorized caller's `secret`.
     pub(super) async fn configure(
         &self,
@@ -25,9 +26,9 @@ impl Server {
         secret: &Secret,
     ) -> Result<Answer, Failure> {
         let parameters = &parameters(query);
-        let targets = &self.inner.events.targets;
+        let targets = &self.events.targets;
         let try_out = async |target: &_| targets.try_out(target).await;
-        let told = call.run(&self.inner.settings, parameters, body, try_out).await?;
+        let told = call.run(&self.settings, parameters, body, try_out).await?;
         let mut answer = self.told(call.answers(), told.into(), secret).await?;
         if call.applies_at_once() {
             answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));
@@ -41,7 +42,7 @@ impl Server {
         (call, body): (providers::Call<'_>, &[u8]),
         secret: &Secret,
     ) -> Result<Answer, Failure> {
-        let told = call.run(&self.inner.settings, body).await?;
+        let told = call.run(&self.settings, body).await?;
         let mut answer = self.told(call.answers(), told.into(), secret).await?;
         if call.is_change() {
             answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));

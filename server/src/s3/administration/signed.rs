@@ -3,6 +3,7 @@
 //! Invariant: a client cannot keep a revoked permission by prolonging a request body or a streamed
 //! response.
 
+use crate::s3::administration::AdminApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -22,7 +23,7 @@ pub(super) struct Signed {
     pub(super) arrival: Arrival,
 }
 
-impl Server {
+impl AdminApi {
     /// Authenticates the request against the current keys and policies. Only the signature's age is
     /// measured at arrival.
     pub(super) async fn administrator(&self, signed: &Signed) -> Result<Administrator, Failure> {
@@ -33,9 +34,9 @@ impl Server {
             body_sha256: signed.body_sha256.as_deref(),
             claimant: None,
         };
-        let claimant = self.claimant(&head).await?;
+        let claimant = self.auth.claimant(&head).await?;
         head.claimant = claimant.as_ref();
-        self.inner.gate.administrator(&head, signed.arrival, self.inner.runtime.wall().0)
+        self.auth.gate.administrator(&head, signed.arrival, self.store.runtime().wall().0)
     }
 
     /// Fails unless the signer is currently allowed one of `actions`.

@@ -2,6 +2,7 @@
 //! them. Only HS512, keyed with the named access key's secret, is accepted, whichever algorithm the
 //! token declares.
 
+use crate::s3::auth::Authorizer;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -22,7 +23,7 @@ use crate::s3::error::Failure;
 /// Longer ones are not looked at, in bytes.
 const TOKEN_BYTES_MAX: usize = 4096;
 
-impl Server {
+impl Authorizer {
     /// Fails unless the request carries the token of a user who may read metrics.
     pub(in crate::s3) async fn check_bearer(
         &self,
@@ -36,7 +37,7 @@ impl Server {
         let name = claims["sub"].as_str().ok_or_else(refusal)?;
         let claimant = self.claimant_named(name).await?;
         let (identity, secret) =
-            self.inner.gate.users.find(name, claimant.as_ref(), false).map_err(|_| refusal())?;
+            self.gate.users.find(name, claimant.as_ref(), false).map_err(|_| refusal())?;
         let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| refusal())?;
         let mac = Hmac::<Sha512>::new_from_slice(secret.as_bytes()).expect("a key of any length");
         let verified = mac.chain_update(signed).verify_slice(&signature);

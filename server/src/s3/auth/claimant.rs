@@ -1,6 +1,7 @@
 //! Looks up the stored identity for a request's access key. The lookup precedes signature
 //! verification, which needs the secret.
 
+use crate::s3::auth::Authorizer;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -28,7 +29,7 @@ struct Named<'a> {
     token: Option<&'a str>,
 }
 
-impl Server {
+impl Authorizer {
     pub(in crate::s3) async fn claimant(
         &self,
         head: &Head<'_>,
@@ -59,7 +60,7 @@ impl Server {
     ) -> Result<Option<Credential>, Failure> {
         let claimant = self.look_up(Some(Named { access_key, token })).await?;
         let expires_ms = claimant.as_ref().and_then(|one| one.subject.expires_ms);
-        let found = self.inner.gate.users.find(access_key, claimant.as_ref(), token.is_some());
+        let found = self.gate.users.find(access_key, claimant.as_ref(), token.is_some());
         let user = claimant.as_ref().map_or(access_key, |one| &one.subject.name).to_owned();
         Ok(found.ok().map(|(_, secret)| Credential {
             user,
@@ -70,15 +71,15 @@ impl Server {
 
     async fn look_up(&self, named: Option<Named<'_>>) -> Result<Option<Claimant>, Failure> {
         let Some(Named { access_key, token }) = named else { return Ok(None) };
-        if self.inner.gate.users.have(access_key) || !is_user_name(access_key) {
+        if self.gate.users.have(access_key) || !is_user_name(access_key) {
             return Ok(None);
         }
-        let identities = &self.inner.identities;
+        let identities = &self.identities;
         let subject = match token {
             None => identities.subject(access_key).await?,
             Some(token) => identities.temporary(access_key, token).await?,
         };
-        let now_ms = self.inner.runtime.wall().0;
+        let now_ms = self.store.runtime().wall().0;
         let subject = subject.filter(|one| one.expires_ms.is_none_or(|expires| now_ms < expires));
         let (access_key, has_token) = (access_key.to_owned(), token.is_some());
         Ok(subject.map(|subject| Claimant { access_key, subject, has_token }))

@@ -4,6 +4,7 @@
 //! Policies are read for every request that is not root's. A policy that cannot be read fails the
 //! request. A policy that cannot be parsed denies it.
 
+use crate::s3::auth::Authorizer;
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -298,7 +299,7 @@ impl Asker {
     }
 }
 
-impl Server {
+impl Authorizer {
     /// Loads the policies that apply to the caller.
     pub(in crate::s3) async fn admit(
         &self,
@@ -404,7 +405,7 @@ impl Server {
         }
         let key = Bytes::copy_from_slice(key.as_bytes());
         let version = need.version.as_deref().map(parse_name).transpose().ok()?;
-        let absent = self.store().head(bucket, &key, version).await.err();
+        let absent = self.store.head(bucket, &key, version).await.err();
         absent.filter(is_absence).map(Failure::from)
     }
 
@@ -452,9 +453,9 @@ impl Server {
         if asker.policies.contains_key(bucket) {
             return Ok(());
         }
-        let policy = match self.store().bucket_setting(bucket, POLICY).await? {
+        let policy = match self.store.bucket_setting(bucket, POLICY).await? {
             None => None,
-            Some(text) => Some(self.inner.policies.read(bucket, text)?),
+            Some(text) => Some(self.policies.read(bucket, text)?),
         };
         let opens = asker.is_anonymous() && policy.as_deref().is_some_and(Policy::is_public);
         let policy = match opens && self.public_access(bucket).await?.restricts {
@@ -470,7 +471,7 @@ impl Server {
         // The body of a request may name a key that no object can have.
         check_key(key.as_bytes())?;
         let version = need.version.as_deref().map(parse_name).transpose()?;
-        match self.store().head(bucket, &Bytes::copy_from_slice(key.as_bytes()), version).await {
+        match self.store.head(bucket, &Bytes::copy_from_slice(key.as_bytes()), version).await {
             Ok(info) => Ok(info.tags),
             Err(Error::NoSuchBucket) => Ok(Tags::new()),
             Err(error) if is_absence(&error) => Ok(Tags::new()),

@@ -3,6 +3,7 @@
 //! Invariant: it succeeds for a key only if the plain PUT or DELETE with the same result would. So policies see the
 //! attributes that will be stored, wherever these come from.
 
+use crate::s3::auth::Authorizer;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -55,7 +56,7 @@ impl Forced<'_> {
     }
 }
 
-impl Server {
+impl Authorizer {
     /// Fails unless a PUT of `key` would be allowed with these tags, and with the storage class and protection in `headers`.
     pub(in crate::s3) async fn check_write(
         &self,
@@ -92,7 +93,7 @@ impl Server {
         }
         let Some(attributes) = self.attributes_of_upload(request).await? else { return Ok(()) };
         let is_default =
-            attributes.envelope.is_some() && self.store().encrypts(request.bucket()).await?;
+            attributes.envelope.is_some() && self.store.encrypts(request.bucket()).await?;
         let need = Need::of_object(Action::PutObject, request.bucket(), request.key());
         // If none is allowed, the last one stays, and the request is refused by it.
         for facts in attributes.spellings(asker.facts(), is_default, now_ms) {
@@ -107,7 +108,7 @@ impl Server {
     /// A completion that is repeated is judged by the object.
     async fn attributes_of_upload(&self, request: &Request) -> Result<Option<Attributes>, Error> {
         let (bucket, key) = (request.bucket(), request.key());
-        match self.store().upload(bucket, key, upload_id(request)).await {
+        match self.store.upload(bucket, key, upload_id(request)).await {
             Ok(upload) => {
                 let (class, protection) = (upload.class, upload.protection);
                 let (tags, envelope) = (upload.tags, upload.envelope);
@@ -117,7 +118,7 @@ impl Server {
             Err(Error::NoSuchUpload | Error::NoSuchBucket) => return Ok(None),
             Err(error) => return Err(error),
         }
-        match self.store().head(bucket, key, None).await {
+        match self.store.head(bucket, key, None).await {
             Ok(object) => {
                 let (class, protection) = (object.class, object.protection);
                 Ok(Some(Attributes {
@@ -137,7 +138,7 @@ impl Server {
         asker: &'a Asker,
         bucket: &'a str,
     ) -> Result<Forced<'a>, Failure> {
-        let has_versions = self.store().bucket(bucket).await?.versioning != Versioning::Unset;
+        let has_versions = self.store.bucket(bucket).await?.versioning != Versioning::Unset;
         let (decisions, first_refusal) = Default::default();
         Ok(Forced { asker, bucket, has_versions, decisions, first_refusal })
     }
@@ -149,7 +150,7 @@ impl Server {
         }
         forced.decisions.update(|count| count + 1);
         if forced.decisions.get().is_multiple_of(DECISIONS_AT_ONCE) {
-            self.inner.runtime.sleep(Duration::ZERO).await;
+            self.store.runtime().sleep(Duration::ZERO).await;
         }
         let version = deletion.version.filter(|it| forced.has_versions || *it != VersionName::Null);
         let version = version.map(|version| version.to_string());

@@ -2,6 +2,7 @@
 //! the request fields that the operation reads. A header or parameter never becomes a condition key
 //! merely through its name.
 
+use crate::s3::auth::Authorizer;
 use std::net::IpAddr;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -28,15 +29,15 @@ pub(in crate::s3) struct Arrival {
     pub(in crate::s3) now_ms: u64,
 }
 
-impl Server {
+impl Authorizer {
     /// A request that the console relays carries the [`Arrival`] of the browser's request.
     pub(in crate::s3) fn arrival(&self, head: &Parts, peer: IpAddr) -> Arrival {
-        let (proxies, now_ms) = (&self.inner.trusted_proxies, self.inner.runtime.wall().0);
+        let (proxies, now_ms) = (&self.trusted_proxies, self.store.runtime().wall().0);
         if let Some(relayed) = head.extensions.get::<Arrival>() {
             return Arrival { now_ms, ..*relayed };
         }
         let is_secure = proxies.is_secure(peer, &head.headers);
-        let is_secure = is_secure.unwrap_or(self.inner.scheme == "https");
+        let is_secure = is_secure.unwrap_or(self.scheme == "https");
         Arrival { peer: proxies.client(peer, &head.headers), is_secure, now_ms }
     }
 }

@@ -5,6 +5,7 @@
 //! An unreadable object aborts the download, so a finished archive is complete. Only names stay in
 //! memory.
 
+use super::relay::whole_body;
 use std::cell::RefCell;
 use std::io::{self, Write};
 use std::rc::Rc;
@@ -141,7 +142,7 @@ impl Archive {
             format!("{}{}", self.folder, encoded(name)).parse().map_err(io::Error::other)?;
         for _ in 0..ATTEMPTS {
             let head = (Method::GET, uri.clone(), HeaderMap::new());
-            match self.visit.ask(&self.visitor, head, Content::whole("")).await {
+            match self.visit.ask(&self.visitor, head, &mut whole_body(Vec::new())).await {
                 Ok(reply) if reply.status().is_success() => return Ok(reply),
                 Ok(reply) if reply.status() == StatusCode::TOO_MANY_REQUESTS => {
                     self.visit.server.inner.runtime.sleep(PAUSE).await;

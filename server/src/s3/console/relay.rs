@@ -6,6 +6,7 @@
 //! resolve in a path. Only listed headers pass in either direction. An object's stored content type
 //! never reaches the browser as Content-Type.
 
+use crate::s3::incoming::RawBody;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderName, Method, Request, Uri};
 use http_body::Body;
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 
 use super::reply::{self, Content, Reply};
@@ -65,7 +67,7 @@ impl Visit {
         let mut reply = if matches!(carries, Form::Sealed) {
             let body = self.seal(visitor, self.read(body, DOCUMENT_BYTES_MAX).await?).await?;
             headers.insert(CONTENT_LENGTH, body.len().into());
-            self.ask(visitor, (method, uri, headers), Content::whole(body)).await?
+            self.ask(visitor, (method, uri, headers), &mut whole_body(body)).await?
         } else {
             self.ask(visitor, (method, uri, headers), body).await?
         };
@@ -95,11 +97,11 @@ impl Visit {
     }
 
     /// Signs and serves a request. This is the console's only path to the store.
-    pub(super) async fn ask<B: Body<Data = Bytes> + Unpin>(
+    pub(super) async fn ask(
         &self,
         visitor: &Visitor,
         head: (Method, Uri, HeaderMap),
-        body: B,
+        body: RawBody<'_>,
     ) -> Result<Reply, Failure> {
         let mut request = Request::new(body);
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) = head;
@@ -110,7 +112,8 @@ impl Visit {
         visitor.sign(&mut request, &self.server)?;
         // The end of an earlier one, for the same archive, has made the connection seem idle.
         self.watch.request_begins();
-        let answer = Box::pin(self.server.respond(request, self.arrival.peer, &self.watch)).await;
+        let (parts, body) = request.into_parts();
+        let answer = self.server.respond(parts, body, self.arrival.peer, &self.watch).await;
         Ok(answer.map(Content::of))
     }
 
@@ -156,4 +159,9 @@ fn fault(error: impl std::fmt::Display) -> Failure {
         Code::InternalError,
         format!("An admin API body could not be encrypted or decrypted: {error}."),
     )
+}
+
+/// A request body that is in memory.
+pub(super) fn whole_body(bytes: Vec<u8>) -> impl Body<Data = Bytes, Error = hyper::Error> + Unpin {
+    Full::from(bytes).map_err(|never| match never {})
 }

@@ -78,7 +78,7 @@ impl Visit {
         let lines = self.head.headers.get_all(COOKIE).iter();
         let cookies: Vec<_> = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
         let Some(claimed) = Claimed::among(&cookies.join(";"), page) else { return Ok(None) };
-        let found = self.server.secret_of(claimed.names()).await?;
+        let found = self.server.inner.auth.secret_of(claimed.names()).await?;
         Ok(found.and_then(|found| {
             let session = claimed.verify(page, &found.secret, self.arrival.now_ms)?;
             Some((
@@ -91,7 +91,7 @@ impl Visit {
     /// Whether the tokens of its user were revoked since it began, or the user was made anew.
     async fn is_revoked(&self, session: &Session) -> Result<bool, Failure> {
         let inner = &self.server.inner;
-        if session.session_token.is_some() || inner.gate.is_reserved(&session.access_key) {
+        if session.session_token.is_some() || inner.auth.gate.is_reserved(&session.access_key) {
             return Ok(false);
         }
         let began_ms = session.ends_ms.saturating_sub(LASTS_SECONDS * 1000);
@@ -134,10 +134,10 @@ impl Visit {
         visitor.sign(&mut request, &self.server)?;
         let (target, headers) = (&Target::parse("/", None)?, request.headers());
         let mut head = Head { method: "GET", target, headers, body_sha256: None, claimant: None };
-        let claimant = self.server.claimant(&head).await?;
+        let claimant = self.server.inner.auth.claimant(&head).await?;
         head.claimant = claimant.as_ref();
         let administrator =
-            self.server.inner.gate.administrator(&head, self.arrival, self.arrival.now_ms)?;
+            self.server.inner.auth.gate.administrator(&head, self.arrival, self.arrival.now_ms)?;
         let verdict = |action, about| administrator.verdict(action, &about);
         let asking = administrator.asking_by(&verdict);
         let may = |action: &Action| action.scope() == Scope::Administration && asking.may(*action);
@@ -168,7 +168,8 @@ impl Visit {
             Shown::Code { attempt, query } => {
                 let (sealed, query) =
                     ((&*page.purpose(), &*attempt), Target::parse("/", Some(&query))?.query);
-                let made = self.server.end_for_console(sealed, &query, self.arrival).await;
+                let made =
+                    self.server.inner.tokens.end_for_console(sealed, &query, self.arrival).await;
                 made.map(|made| self.guest(made))
             }
         };
@@ -184,7 +185,7 @@ impl Visit {
     /// directory with the same name, because any user can choose the name of such a key.
     async fn by_secret(&self, name: &str, shown: Secret) -> Result<Visitor, Failure> {
         let wrong = || Failure::new(Code::AccessDenied, "The name or the secret is wrong.");
-        match self.server.secret_of((name, None)).await? {
+        match self.server.inner.auth.secret_of((name, None)).await? {
             Some(found) if found.secret == shown => {
                 let session = self.begin(name.to_owned(), None);
                 Ok(Visitor { session, secret: found.secret, expires_ms: found.expires_ms })
@@ -192,7 +193,8 @@ impl Visit {
             Some(found) if found.user == name => Err(wrong()),
             Some(_) | None => {
                 let shown = (name, shown.reveal());
-                let made = self.server.let_in_to_console(shown, LASTS_SECONDS, self.arrival);
+                let made =
+                    self.server.inner.tokens.let_in_to_console(shown, LASTS_SECONDS, self.arrival);
                 made.await?.map(|made| self.guest(made)).ok_or_else(wrong)
             }
         }
@@ -236,18 +238,23 @@ impl Visit {
         let site = &self.console.site;
         let base = match (site.public_url(), site.named) {
             (Some(url), _) => url.to_owned(),
-            (None, Some(_)) => self.server.origin_asked(&self.head.headers),
+            (None, Some(_)) => self.server.inner.endpoint.origin_asked(&self.head.headers),
             (None, None) => self.url_of_s3()?,
         };
         let name = self.query.get("name").unwrap_or_default();
-        let (url, attempt) =
-            self.server.begin_for_console(name, base + RETURN, &page.purpose()).await?;
+        let (url, attempt) = self
+            .server
+            .inner
+            .tokens
+            .begin_for_console(name, base + RETURN, &page.purpose())
+            .await?;
         Ok(reply::json(&json!({ "url": url, "attempt": attempt })))
     }
 
     /// Has the browser keep this cookie, or none where it is empty.
     fn keep(&self, page: &PageToken, value: &str) -> Reply {
-        let is_secure = self.server.origin_asked(&self.head.headers).starts_with("https:");
+        let is_secure =
+            self.server.inner.endpoint.origin_asked(&self.head.headers).starts_with("https:");
         let mut reply = reply::json(&json!({}));
         for cookie in page.cookies(value, is_secure) {
             reply.headers_mut().append(SET_COOKIE, HeaderValue::try_from(cookie).expect("ASCII"));

@@ -94,7 +94,7 @@ impl Server {
             return Ok(true);
         }
         let reading = inner.identities.read::<SignedOut>(&name);
-        if !inner.gate.is_reserved(&session.access_key) {
+        if !inner.auth.gate.is_reserved(&session.access_key) {
             return Ok(reading.await?.as_ref().is_some_and(contains));
         }
         let unreadable_until = &inner.sign_outs.unreadable_until;

@@ -108,7 +108,7 @@ impl Visitor {
 fn scope(server: &Server) -> Scope {
     Scope {
         timestamp: date::compact(server.inner.runtime.wall().0),
-        region: server.region().as_deref().unwrap_or("us-east-1").to_owned(),
+        region: server.inner.auth.region().as_deref().unwrap_or("us-east-1").to_owned(),
         service: "s3",
     }
 }

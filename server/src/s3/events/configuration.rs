@@ -3,6 +3,7 @@
 //! Each core caches rules for [`FRESH`]. A change waits that long before it returns, so it is then
 //! in force everywhere.
 
+use crate::s3::events::Notifier;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ pub(super) struct Remembered {
     failed: Option<Moment>,
 }
 
-impl Server {
+impl Notifier {
     pub(in crate::s3) async fn get_notification(
         &self,
         request: &Request,
@@ -71,8 +72,8 @@ impl Server {
         if !rules.is_empty() {
             self.require_targets().await?;
         }
-        rules.retain(|target| self.inner.events.targets.have(target));
-        Ok(rules.document(self.region().as_deref().unwrap_or_default()))
+        rules.retain(|target| self.targets.have(target));
+        Ok(rules.document(self.auth.region().as_deref().unwrap_or_default()))
     }
 
     pub(in crate::s3) async fn set_notification(
@@ -80,34 +81,34 @@ impl Server {
         bucket: &str,
         document: &[u8],
     ) -> Result<(), Failure> {
-        let before = self.store().bucket_setting(bucket, SETTING).await?;
+        let before = self.store.bucket_setting(bucket, SETTING).await?;
         self.require_targets().await?;
-        let is_target = |target: &str| self.inner.events.targets.have(target);
-        let rules = Rules::parse(document, self.region().as_deref(), &is_target)?;
+        let is_target = |target: &str| self.targets.have(target);
+        let rules = Rules::parse(document, self.auth.region().as_deref(), &is_target)?;
         let kept = (!rules.is_empty()).then(|| Bytes::from(rules.document("")));
         if kept.is_none() && before.is_none() {
             return Ok(());
         }
-        self.store().require_all_upgraded("an event notification rule").await?;
-        self.store().set_bucket_setting(bucket, SETTING, kept).await?;
-        self.inner.runtime.sleep(FRESH).await;
+        self.store.require_all_upgraded("an event notification rule").await?;
+        self.store.set_bucket_setting(bucket, SETTING, kept).await?;
+        self.store.runtime().sleep(FRESH).await;
         Ok(())
     }
 
     /// Fails while this core does not know the stored targets.
     async fn require_targets(&self) -> object::Result<()> {
-        self.inner.settings.await_first_look().await;
+        self.settings.await_first_look().await;
         let (set, action) = (SYSTEM_SET, "read the notification targets");
-        match self.inner.settings.are_unread() {
+        match self.settings.are_unread() {
             true => Err(object::Error::Unavailable { set, action, short_by: 1 }),
             false => Ok(()),
         }
     }
 
     /// Returns the bucket's rules, or the last known rules while the drives cannot be read.
-    pub(super) async fn recent_rules(&self, bucket: &str) -> Result<Rc<Rules>, Failure> {
-        let now = self.inner.runtime.now();
-        let known = self.inner.events.rules.borrow().get(bucket).cloned();
+    pub(super) async fn recent_rules(self: &Rc<Self>, bucket: &str) -> Result<Rc<Rules>, Failure> {
+        let now = self.store.runtime().now();
+        let known = self.rules.borrow().get(bucket).cloned();
         let Remembered { answer, last, failed, .. } = match known {
             Some(known) if now.since(known.asked) < FRESH => known,
             known => self.ask_for_rules(bucket, known),
@@ -121,25 +122,29 @@ impl Server {
         }
     }
 
-    fn ask_for_rules(&self, bucket: &str, before: Option<Remembered>) -> Remembered {
+    fn ask_for_rules(self: &Rc<Self>, bucket: &str, before: Option<Remembered>) -> Remembered {
         let (sender, receiver) = oneshot::channel();
         let (last, failed) = before.map(|before| (before.last, before.failed)).unwrap_or_default();
-        let known =
-            Remembered { asked: self.inner.runtime.now(), answer: receiver.shared(), last, failed };
-        let mut all = self.inner.events.rules.borrow_mut();
+        let known = Remembered {
+            asked: self.store.runtime().now(),
+            answer: receiver.shared(),
+            last,
+            failed,
+        };
+        let mut all = self.rules.borrow_mut();
         if all.len() >= BUCKETS_REMEMBERED_MAX {
             all.clear();
         }
         all.insert(bucket.to_owned(), known.clone());
         let (server, bucket) = (self.clone(), bucket.to_owned());
-        self.inner.runtime.spawn(async move {
+        self.store.runtime().spawn(async move {
             let answer = match server.kept_rules(&bucket).await {
                 // The operation says so, in its own way.
                 Err(object::Error::NoSuchBucket) => Ok(Rc::default()),
                 answer => answer.map(Rc::new),
             };
-            if let Some(known) = server.inner.events.rules.borrow_mut().get_mut(&bucket) {
-                known.failed = answer.is_err().then(|| server.inner.runtime.now());
+            if let Some(known) = server.rules.borrow_mut().get_mut(&bucket) {
+                known.failed = answer.is_err().then(|| server.store.runtime().now());
                 known.last = answer.clone().ok().or(known.last.take());
             }
             // All who asked may have gone.
@@ -152,12 +157,12 @@ impl Server {
     /// not use them.
     pub(in crate::s3) async fn outlast_rules(&self, request: &Request) {
         if request.occasion.rules.as_ref().is_some_and(|rules| !rules.is_empty()) {
-            self.inner.runtime.sleep(FRESH).await;
+            self.store.runtime().sleep(FRESH).await;
         }
     }
 
     async fn kept_rules(&self, bucket: &str) -> object::Result<Rules> {
-        let kept = self.store().bucket_setting(bucket, SETTING).await?;
+        let kept = self.store.bucket_setting(bucket, SETTING).await?;
         let Some(kept) = kept else { return Ok(Rules::default()) };
         Ok(Rules::parse(&kept, None, &|_| true).unwrap_or_else(|failure| {
             let reason = failure.message;

@@ -3,6 +3,7 @@
 //! Invariant: the request is authorized again after events are collected and before they are sent.
 //! Events of buckets that the caller may not listen to are never sent.
 
+use crate::s3::events::Notifier;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -50,7 +51,7 @@ impl Signed {
 }
 
 struct Listener {
-    server: Server,
+    server: Rc<Notifier>,
     request: Request,
     signed: Box<Signed>,
     needs: Vec<Need>,
@@ -62,24 +63,23 @@ struct Listener {
     _counted: Rc<()>,
 }
 
-impl Server {
+impl Notifier {
     pub(in crate::s3) async fn listen(
-        &self,
+        self: &Rc<Self>,
         (request, signed, needs): (Request, Box<Signed>, Vec<Need>),
         _authorized: Authorized,
     ) -> Result<Answer, Failure> {
         let (interest, ping) = (interest(&request)?, ping(&request)?);
         if let Some(bucket) = &interest.bucket {
-            self.store().bucket(bucket).await?;
+            self.store.bucket(bucket).await?;
         }
-        self.store().require_all_upgraded("listening for events").await?;
-        if Rc::strong_count(&self.inner.events.listening) > LISTENERS_MAX {
+        self.store.require_all_upgraded("listening for events").await?;
+        if Rc::strong_count(&self.listening) > LISTENERS_MAX {
             let text =
                 format!("A core serves {LISTENERS_MAX} event listeners; use fewer, or a webhook.");
             return Err(Failure::new(Code::SlowDown, text));
         }
-        let (server, seen, _counted) =
-            (self.clone(), Vec::new(), Rc::clone(&self.inner.events.listening));
+        let (server, seen, _counted) = (self.clone(), Vec::new(), Rc::clone(&self.listening));
         let mut listener =
             Listener { server, request, signed, needs, interest, ping, seen, _counted };
         // From here on cores keep events, before the client learns that it listens.
@@ -99,7 +99,7 @@ impl Server {
 impl Listener {
     /// `None` once it may not listen any more.
     async fn next(&mut self) -> Option<Bytes> {
-        let runtime = self.server.inner.runtime.clone();
+        let runtime = self.server.store.runtime().clone();
         let (due, ping) = (runtime.now().plus(self.ping.0), Bytes::from(self.ping.1));
         loop {
             runtime.sleep(INTERVAL).await;
@@ -126,7 +126,7 @@ impl Listener {
 
     async fn look(&self) -> (Vec<Told>, Vec<u64>) {
         let topic = Topic::Events(self.interest.awaited());
-        let told = (self.server.inner.look)(topic, self.seen.clone()).await;
+        let told = (self.server.look)(topic, self.seen.clone()).await;
         let seen = told.iter().map(|told| told.until).collect();
         (told, seen)
     }
@@ -141,21 +141,22 @@ impl Listener {
             body_sha256: signed.body_sha256.as_deref(),
             claimant: None,
         };
-        let claimant = server.claimant(&head).await?;
+        let claimant = server.auth.claimant(&head).await?;
         head.claimant = claimant.as_ref();
-        let authenticated = server.inner.gate.authenticate(&head, signed.arrival.now_ms)?;
-        let arrival = Arrival { now_ms: server.inner.runtime.wall().0, ..signed.arrival };
-        let mut admitted = server.admit(authenticated, request, arrival).await?;
+        let authenticated = server.auth.gate.authenticate(&head, signed.arrival.now_ms)?;
+        let arrival = Arrival { now_ms: server.store.runtime().wall().0, ..signed.arrival };
+        let mut admitted = server.auth.admit(authenticated, request, arrival).await?;
         let mut open = BTreeSet::new();
         for bucket in BTreeSet::from_iter(lines.iter().map(|(bucket, _)| *bucket)) {
             if server
+                .auth
                 .allows_in(&mut admitted.asker, Action::ListenBucketNotification, bucket)
                 .await?
             {
                 open.insert(bucket);
             }
         }
-        server.authorize(admitted, &self.needs).await?;
+        server.auth.authorize(admitted, &self.needs).await?;
         Ok(lines
             .iter()
             .filter(|(bucket, _)| open.contains(bucket))

@@ -157,7 +157,7 @@ fn a_document_tells_of_the_object_and_proves_nothing() {
             condition: Condition::None,
             may_govern: false,
         };
-        server.announce_expiry("bucket", &deletion, Deleted::default()).await;
+        server.notifier().announce_expiry("bucket", &deletion, Deleted::default()).await;
     });
     assert_eq!(short(&arrived()), "Delete old");
 }
@@ -425,7 +425,7 @@ fn the_last_rules_hold_without_a_wait_while_drives_tell_none() {
     for waits in [true, false] {
         world.simulation.run_for(Duration::from_secs(1));
         let (server, began) = (world.server().clone(), world.runtime.now());
-        let rules = async move { server.recent_rules("bucket").await };
+        let rules = async move { server.notifier().recent_rules("bucket").await };
         assert!(!world.simulation.block_on(&world.runtime, rules).expect("the last").is_empty());
         assert_eq!(world.runtime.now().since(began) > Duration::from_secs(1), waits);
     }

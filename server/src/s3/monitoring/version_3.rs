@@ -1,6 +1,7 @@
 //! Serves `/minio/metrics/v3`: the version 2 metrics under MinIO's version 3 groups and names. A
 //! path selects all groups below it, and a group's metric names begin with its path.
 
+use crate::s3::monitoring::Monitoring;
 use std::fmt::Write;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -172,11 +173,11 @@ fn relabelled(group: &str, sample: &str) -> String {
     }
 }
 
-impl Server {
+impl Monitoring {
     pub(super) async fn metrics_of(&self, groups: Groups<'_>) -> Result<String, Failure> {
         let mut text = String::new();
         if groups.include(CONFIG) {
-            let told = (self.inner.admin)(Question::StorageInfo).await?;
+            let told = (self.admin)(Question::StorageInfo).await?;
             let told: serde_json::Value = serde_json::from_str(&told).expect("it was written here");
             for (class, member) in [("rrs", "RRSCParity"), ("standard", "StandardSCParity")] {
                 let Some(parity) = told["Backend"][member].as_u64() else { continue };
@@ -189,7 +190,7 @@ impl Server {
         }
         for page in [Cluster, Node, Bucket, Resource] {
             if GROUPS.iter().any(|(path, of, _)| *of == page && groups.include(path)) {
-                let older = (self.inner.metrics.page)(page).await;
+                let older = (self.metrics.page)(page).await;
                 text.extend(older.lines().filter_map(|line| groups.line(page, line)));
             }
         }

@@ -1,6 +1,7 @@
 //! The two documents of Veeam's Smart Object Storage API, from which Veeam learns the capacity of a bucket. They are
 //! generated for a GET or HEAD that finds no stored object under their keys, and appear in no listing.
 
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::{Etag, Protection};
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
@@ -29,7 +30,7 @@ struct Space {
     used: u64,
 }
 
-impl Server {
+impl ObjectApi {
     /// The answer to a read that ended in `failure`. Anonymous readers do not learn the capacity.
     pub(super) async fn generate_or_fail(
         &self,
@@ -43,7 +44,7 @@ impl Server {
             Some(b"capacity.xml") => Box::pin(self.space(asked.request.bucket())).await?.document(),
             _ => return Err(failure),
         };
-        let info = describe(&document, self.inner.runtime.wall().0);
+        let info = describe(&document, self.store.runtime().wall().0);
         let sent = asked.select(&info, &[])?;
         let mut answer = asked.head_of_answer(&info, &[], sent)?;
         if let Some(span) = sent.span(&info) {
@@ -54,12 +55,12 @@ impl Server {
     }
 
     async fn space(&self, bucket: &str) -> Result<Space, Failure> {
-        let bucket = self.store().bucket(bucket).await?;
+        let bucket = self.store.bucket(bucket).await?;
         if let Some(capacity) = bucket.quota_bytes {
-            let used = self.store().bucket_usage(bucket.incarnation).await?.bytes;
+            let used = self.store.bucket_usage(bucket.incarnation).await?.bytes;
             return Ok(Space { capacity, available: capacity.saturating_sub(used), used });
         }
-        let info = (self.inner.admin)(Question::StorageInfo).await?;
+        let info = (self.storage_info)().await?;
         Ok(Space::of_drives(&serde_json::from_str(&info).expect("the server wrote it")))
     }
 }

@@ -2,6 +2,7 @@
 //! bucket setting, so every node reports the same values. They are informational: a sender's latest
 //! counts may be lost.
 
+use crate::s3::replication::config::ReplicationConfig;
 use std::collections::BTreeMap;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -119,44 +120,44 @@ fn told<'a>(all: impl IntoIterator<Item = &'a Figures>, now_ms: u64) -> Value {
     })
 }
 
-impl Server {
-    pub(super) async fn figures_of(
+impl ReplicationConfig {
+    pub(crate) async fn figures_of(
         &self,
         bucket: &str,
     ) -> object::Result<BTreeMap<TargetId, Figures>> {
-        let stored = self.store().bucket_setting(bucket, SETTING).await?;
+        let stored = self.store.bucket_setting(bucket, SETTING).await?;
         Ok(stored.and_then(|stored| serde_json::from_slice(&stored).ok()).unwrap_or_default())
     }
 
-    pub(super) async fn write_figures(
+    pub(crate) async fn write_figures(
         &self,
         bucket: &str,
         unwritten: BTreeMap<TargetId, Unwritten>,
     ) -> object::Result<()> {
-        let rules = self.store().replication(&self.store().bucket(bucket).await?).await?;
+        let rules = self.store.replication(&self.store.bucket(bucket).await?).await?;
         let targets = rules.map(|rules| rules.targets()).unwrap_or_default();
         let mut all = self.figures_of(bucket).await?;
         for (target, unwritten) in unwritten {
-            all.entry(target).or_default().add(unwritten, self.inner.runtime.wall().0);
+            all.entry(target).or_default().add(unwritten, self.store.runtime().wall().0);
         }
         all.retain(|target, _| targets.contains(target));
         let stored = serde_json::to_vec(&all).expect("numbers");
-        self.store().set_bucket_setting(bucket, SETTING, Some(stored.into())).await
+        self.store.set_bucket_setting(bucket, SETTING, Some(stored.into())).await
     }
 
     /// Returns the statistics in the given `version` of MinIO's JSON format.
-    pub(super) async fn replication_metrics(
+    pub(crate) async fn replication_metrics(
         &self,
         bucket: &Bucket,
         rules: &Rules,
         version: &str,
     ) -> object::Result<String> {
-        let (all, now_ms) = (self.figures_of(&bucket.name).await?, self.inner.runtime.wall().0);
+        let (all, now_ms) = (self.figures_of(&bucket.name).await?, self.store.runtime().wall().0);
         let mut metrics = told(rules.targets().iter().filter_map(|target| all.get(target)), now_ms);
         for rule in &rules.0 {
             metrics["Stats"][&rule.arn] = told(all.get(&rule.target), now_ms);
         }
-        let queue = json!({ "count": self.store().backlog(bucket, COUNTED_MAX).await, "bytes": 0 });
+        let queue = json!({ "count": self.store.backlog(bucket, COUNTED_MAX).await, "bytes": 0 });
         metrics["queued"] = json!({ "curr": queue });
         if version != "2" {
             return Ok(metrics.to_string());

@@ -4,6 +4,7 @@
 //! Invariant: a replication request requires the ordinary permissions of its operation and the
 //! replication permission. It never bypasses retention.
 
+use crate::s3::object::ObjectApi;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::GivenId;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
@@ -137,14 +138,14 @@ fn amendment(request: &Request) -> Result<Amendment, Failure> {
     Ok(Amendment { tags, retention, is_held })
 }
 
-impl Server {
+impl ObjectApi {
     /// The source modification time of a replication request.
     pub(in crate::s3) fn original_ms(&self, request: &Request) -> Result<Option<u64>, Failure> {
         if !is_replication(&request.headers) {
             return Ok(None);
         }
         let (said, now_ms) =
-            (request.header(MODIFIED).unwrap_or_default(), self.inner.runtime.wall().0);
+            (request.header(MODIFIED).unwrap_or_default(), self.store.runtime().wall().0);
         let modified_ms = date::parse_iso(said).filter(|said| *said <= now_ms + AHEAD_MS_MAX);
         let text = "A replica needs the modification time of its source version, in ISO 8601 \
             and not in the future; check the clocks of both servers.";
@@ -180,7 +181,7 @@ impl Server {
         let mut body = RequestBody::new(body, watch, expected);
         let store = self.store_to_write(headers)?;
         if let Some(written) = store.put_replica(put, annex, original, &mut body).await? {
-            self.announce(request, Kind::Put, || Version::written(&written, metadata));
+            self.events.announce(request, Kind::Put, || Version::written(&written, metadata));
             let mut answer = written_answer(&written);
             crate::s3::encryption::tell(&mut answer, written.envelope.as_ref(), headers);
             return Ok(answer);
@@ -196,7 +197,7 @@ impl Server {
     /// first delivery may have been interrupted before the latest version was made current again.
     pub(in crate::s3) async fn receive_question(&self, request: &Request) -> Result<(), Failure> {
         if request.header(QUESTION) == Some("false") {
-            Box::pin(self.store().make_latest_current(request.bucket(), request.key())).await?;
+            Box::pin(self.store.make_latest_current(request.bucket(), request.key())).await?;
         }
         Ok(())
     }
@@ -207,9 +208,9 @@ impl Server {
         if amendment != Amendment::default() {
             // Fails where there is no lock for what is asked.
             self.annex_asked(bucket, &request.headers).await?;
-            self.store().amend(bucket, key, id, &amendment).await?;
+            self.store.amend(bucket, key, id, &amendment).await?;
         }
-        Ok(self.store().head(bucket, key, VersionName::parse(id.as_str())).await?)
+        Ok(self.store.head(bucket, key, VersionName::parse(id.as_str())).await?)
     }
 
     /// Applies a replicated metadata change, which arrives as a copy of a version onto itself.
@@ -245,18 +246,18 @@ impl Server {
         let mut deletion = Deletion::of(key.clone());
         let deleted = match (is_marker(request), version_asked(request)?) {
             (true, _) => {
-                self.store().put_marker_replica(bucket, key, self.original(request)?).await?
+                self.store.put_marker_replica(bucket, key, self.original(request)?).await?
             }
             (false, None | Some(VersionName::Null)) => Deleted::absent(Some(VersionName::Null)),
             (false, version) => {
                 deletion.version = version;
-                match self.store().remove_replica(bucket, &deletion).await {
+                match self.store.remove_replica(bucket, &deletion).await {
                     Err(Error::NoSuchKey) => Deleted::absent(version),
                     deleted => deleted?,
                 }
             }
         };
-        self.announce_deletion(request, &deletion, deleted);
+        self.events.announce_deletion(request, &deletion, deleted);
         let mut answer = answer::empty(StatusCode::NO_CONTENT);
         set_version(&mut answer, deleted.version);
         if deleted.marker {

@@ -5,6 +5,10 @@
 //! while an older one is pending for it. The sender holds only backoff state and statistics, so it
 //! may stop at any time.
 
+use crate::identity::Identities;
+use crate::object::Store;
+use crate::s3::remote::RemoteClient;
+use crate::s3::replication::config::ReplicationConfig;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -68,7 +72,7 @@ struct Link {
 }
 
 struct Sender {
-    server: Server,
+    server: Rc<Replicator>,
     /// The keys that are worked on; the empty one stands for the catching up.
     busy: RefCell<BTreeSet<(Incarnation, Bytes)>>,
     pauses: RefCell<BTreeMap<Owing, Pause>>,
@@ -91,10 +95,20 @@ enum Task<'a> {
     Removal { name: &'a str, alias: &'a str },
 }
 
-impl Server {
+/// Bucket replication to remote targets.
+pub(crate) struct Replicator {
+    pub(crate) store: Store,
+    pub(crate) identities: Identities,
+    pub(crate) replication: Rc<ReplicationConfig>,
+    pub(crate) client: RemoteClient,
+    /// Versions that this core has sent, or failed to send.
+    pub(crate) replicated: Cell<Replicated>,
+}
+
+impl Replicator {
     /// Runs for as long as the core does, and sends while it `is_in_charge`.
-    pub async fn replicate_forever(self, is_in_charge: impl AsyncFn() -> bool) {
-        let runtime = self.inner.runtime.clone();
+    pub async fn replicate_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
+        let runtime = self.store.runtime().clone();
         let sender = Rc::new(Sender {
             server: self,
             busy: RefCell::default(),
@@ -110,7 +124,7 @@ impl Server {
         let mut written = runtime.now();
         loop {
             let found = match is_in_charge().await {
-                true => sweep.turn(sender.server.store()).await,
+                true => sweep.turn(&sender.server.store).await,
                 false => Vec::new(),
             };
             let is_under_way = sweep.is_under_way() && !found.is_empty();
@@ -145,7 +159,7 @@ impl Server {
 
 impl Sender {
     fn now(&self) -> Moment {
-        self.server.inner.runtime.now()
+        self.server.store.runtime().now()
     }
 
     fn is_due(&self, owing: &Owing) -> bool {
@@ -159,7 +173,7 @@ impl Sender {
         names: &mut BTreeMap<Incarnation, String>,
     ) -> Option<Rc<Source>> {
         // That the first set cannot be read is logged by who watches its drives.
-        let store = self.server.store();
+        let store = &self.server.store;
         if !names.contains_key(&incarnation) {
             let buckets = store.buckets().await.ok()?;
             *names = buckets.into_iter().map(|bucket| (bucket.incarnation, bucket.name)).collect();
@@ -171,7 +185,7 @@ impl Sender {
     }
 
     async fn work(&self, source: &Source, owing: Owing) {
-        let (store, bucket) = (self.server.store(), &source.bucket);
+        let (store, bucket) = (&self.server.store, &source.bucket);
         let outcome = match &owing.subject {
             Subject::Versions(key) => {
                 self.alone(bucket, key, self.send_versions(source, key)).await
@@ -238,13 +252,13 @@ impl Sender {
     }
 
     async fn present_rules(&self, source: &Source) -> Result<Rc<Rules>> {
-        let store = self.server.store();
+        let store = &self.server.store;
         let rules = store.replication(&store.bucket(&source.bucket.name).await?).await?;
         Ok(rules.unwrap_or_default())
     }
 
     async fn send_versions(&self, source: &Source, key: &Bytes) -> Result<bool> {
-        let (store, bucket) = (self.server.store(), &source.bucket);
+        let (store, bucket) = (&self.server.store, &source.bucket);
         let (mut behind, mut has_got_on) = (Targets::new(), false);
         for debt in store.debts(bucket, key).await? {
             let (mut arrived, mut has_failed) = (Targets::new(), false);
@@ -269,7 +283,7 @@ impl Sender {
     }
 
     async fn send_removal(&self, source: &Source, chore: &str) -> Result<Option<bool>> {
-        let (store, bucket) = (self.server.store(), &source.bucket);
+        let (store, bucket) = (&self.server.store, &source.bucket);
         let Some(removal) = store.owed_removal(bucket, chore).await? else {
             return Ok(Some(false));
         };
@@ -288,7 +302,7 @@ impl Sender {
                         owed.remove(&target);
                     }
                 }
-            } else if self.server.inner.runtime.wall().0 > removal.asked_ms + REMOVAL_TAKES_MS {
+            } else if self.server.store.runtime().wall().0 > removal.asked_ms + REMOVAL_TAKES_MS {
                 owed.clear();
             }
             if owed == removal.owed {
@@ -315,8 +329,15 @@ impl Sender {
             let target = self.target(bucket, id).await;
             let sent = match &target {
                 Ok(target) => {
-                    let remote = Remote { server: &self.server, target };
-                    let sending = Sending { remote, target: id, rules, bucket, key };
+                    let remote = Remote { client: &self.server.client, target };
+                    let sending = Sending {
+                        store: &self.server.store,
+                        remote,
+                        target: id,
+                        rules,
+                        bucket,
+                        key,
+                    };
                     match task {
                         Task::Version(debt) => sending.version(debt).await,
                         Task::Removal { name, alias } => sending.removal(name, alias).await,
@@ -345,7 +366,7 @@ impl Sender {
         true
     }
 
-    async fn target(
+    pub(crate) async fn target(
         &self,
         bucket: &Bucket,
         id: TargetId,
@@ -355,7 +376,7 @@ impl Sender {
         if let Some((target, _)) = known.filter(|(_, read)| now.since(*read) < TARGET_LASTS) {
             return Ok(target);
         }
-        let target = self.server.target(bucket, id).await;
+        let target = self.server.replication.target(bucket, id).await;
         let target = Rc::new(target.map_err(|failure| Trouble::of_target(failure.message))?);
         self.links.borrow_mut().entry(link).or_default().target = Some((Rc::clone(&target), now));
         Ok(target)
@@ -428,13 +449,13 @@ impl Sender {
         let unwritten = all.entry(bucket.name.clone()).or_default().entry(id).or_default();
         unwritten.is_down = sent.as_ref().is_err_and(|trouble| trouble.is_of_target);
         unwritten.replicated.add(more);
-        more.add(self.server.inner.replicated.get());
-        self.server.inner.replicated.set(more);
+        more.add(self.server.replicated.get());
+        self.server.replicated.set(more);
     }
 
-    async fn write_figures(&self) {
+    pub(crate) async fn write_figures(&self) {
         for (bucket, unwritten) in self.unwritten.take() {
-            if let Err(error) = self.server.write_figures(&bucket, unwritten).await {
+            if let Err(error) = self.server.replication.write_figures(&bucket, unwritten).await {
                 tracing::debug!(bucket, %error, "replication statistics could not be saved");
             }
         }

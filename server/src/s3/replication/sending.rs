@@ -4,6 +4,7 @@
 //! kept its ID and the MD5 of its data was compared. A body uses no more memory than an ordinary
 //! read.
 
+use crate::object::Store;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::record::Retention;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
@@ -42,6 +43,7 @@ pub(super) enum Sent {
 
 /// The replication of one key to one target.
 pub(super) struct Sending<'a> {
+    pub(super) store: &'a Store,
     pub(super) remote: Remote<'a>,
     pub(super) target: TargetId,
     pub(super) rules: &'a Rules,
@@ -75,7 +77,7 @@ fn check_id(answer: &Response, id: &str) -> Result<(), Trouble> {
 
 impl Sending<'_> {
     pub(super) async fn version(&self, debt: &Debt) -> Result<Sent, Trouble> {
-        let store = self.remote.server.store();
+        let store = self.store;
         let found = match store.head_with_parts(&self.bucket.name, self.key, Some(debt.name)).await
         {
             Ok((info, _)) if store.check_key(info.envelope.as_ref()).is_err() => {
@@ -153,7 +155,7 @@ impl Sending<'_> {
 
     /// Says all of a version but its bytes.
     fn describe(&self, call: &mut Call, info: &ObjectInfo) -> Result<(), Trouble> {
-        let now_ms = self.remote.server.inner.runtime.wall().0;
+        let now_ms = self.store.runtime().wall().0;
         for (name, value) in info.metadata.iter().filter(|(name, _)| name != STATUS) {
             call.set(name, &attributes::sent(name, value))?;
         }
@@ -230,7 +232,7 @@ impl Sending<'_> {
 
     /// Its retention, unless that is over.
     fn binding(&self, info: &ObjectInfo) -> Option<Retention> {
-        let now_ms = self.remote.server.inner.runtime.wall().0;
+        let now_ms = self.store.runtime().wall().0;
         info.protection.retention.filter(|retention| now_ms < retention.until_ms)
     }
 
@@ -262,8 +264,7 @@ impl Sending<'_> {
     ) -> Result<Option<ObjectBody>, Trouble> {
         let is_it = |now: &ObjectInfo| (now.size, now.etag) == (info.size, info.etag);
         let select = |now: &ObjectInfo| (is_it(now) && span.start < span.end).then_some(span);
-        let found =
-            self.remote.server.store().get(&self.bucket.name, self.key, Some(name), select).await;
+        let found = self.store.get(&self.bucket.name, self.key, Some(name), select).await;
         let (now, body) = found.map_err(Trouble::own)?;
         if is_it(&now) {
             Ok(body)

@@ -4,6 +4,8 @@
 //! Invariants: no response contains a secret. A target is accepted only if it responds and its
 //! bucket can accept the replicas.
 
+use super::config::{SOURCE, name_of};
+use crate::s3::replication::sender::Replicator;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -24,84 +26,19 @@ use crate::s3::{Server, date, xml};
 
 /// Each stands in the record of a version that it is owed.
 const TARGETS_MAX: usize = 16;
-/// With it a target is asked whether it keeps versions: the incarnation of the bucket that is to be replicated.
-const SOURCE: HeaderName = HeaderName::from_static("x-basalt-replication-source");
 
-fn name_of(bucket: &str, target: TargetId) -> String {
-    format!("{bucket}/{target}")
-}
-
-/// Fails if a bucket is probed as its own target, where it would appear to hold every replica.
-pub(in crate::s3) fn refuse_own_source(
-    headers: &HeaderMap,
-    bucket: &Bucket,
-) -> Result<(), Failure> {
-    match headers.get(SOURCE).is_some_and(|source| *source == bucket.incarnation.0.to_string()) {
-        true => Err(Failure::new(Code::InvalidRequest, "A bucket cannot be its own target.")),
-        false => Ok(()),
-    }
-}
-
-impl Server {
-    pub(in crate::s3) async fn manage_targets(
-        &self,
-        call: targets::Call,
-        query: &Query,
-        body: &[u8],
-    ) -> Result<Answer, Failure> {
-        let named = query.filled("bucket");
-        let bucket = async || self.store().bucket(named.unwrap_or_default()).await;
-        match call {
-            targets::Call::Set => {
-                let is_update = query.get("update") == Some("true");
-                let arn =
-                    self.set_target(&bucket().await?, targets::parse(body)?, is_update).await?;
-                Ok(answer::json(json!(arn).to_string()))
-            }
-            targets::Call::List => {
-                let buckets = match named {
-                    Some(_) => vec![bucket().await?],
-                    None => self.store().buckets().await?,
-                };
-                let is_meant = query.filled("type").is_none_or(|kind| kind == "replication");
-                let told = self.tell_targets(if is_meant { &buckets } else { &[] }).await?;
-                Ok(answer::json(json!(told).to_string()))
-            }
-            targets::Call::Remove => {
-                self.remove_target(&bucket().await?, query.get("arn").unwrap_or_default()).await?;
-                Ok(answer::empty(StatusCode::NO_CONTENT))
-            }
-        }
-    }
-
-    /// Lists a bucket's targets without their secrets.
-    pub(super) async fn targets_of(&self, bucket: &Bucket) -> Result<Vec<RemoteTarget>, Failure> {
-        let all = self.identities().list::<RemoteTarget>().await?.into_iter().map(|(_, one)| one);
-        Ok(all.filter(|target| target.source == bucket.incarnation.0).collect())
-    }
-
-    /// Returns a target with its secret.
-    pub(super) async fn target(
-        &self,
-        bucket: &Bucket,
-        id: TargetId,
-    ) -> Result<RemoteTarget, Failure> {
-        let target = self.identities().read::<RemoteTarget>(&name_of(&bucket.name, id)).await?;
-        let target = target.filter(|target| target.source == bucket.incarnation.0);
-        Ok(target.ok_or(Refusal::from(Reason::RemoteTargetMissing))?)
-    }
-
+impl Replicator {
     /// Answers its ARN. One that leads to the same bucket as another is that one.
-    async fn set_target(
+    pub(crate) async fn set_target(
         &self,
         bucket: &Bucket,
         mut target: RemoteTarget,
         is_update: bool,
     ) -> Result<String, Failure> {
-        self.store().require_all_upgraded("replication").await?;
-        self.refuse_rules_at_site().await?;
+        self.store.require_all_upgraded("replication").await?;
+        self.replication.refuse_rules_at_site().await?;
         check_bucket_name(&target.bucket)?;
-        let others = self.targets_of(bucket).await?;
+        let others = self.replication.targets_of(bucket).await?;
         let leads_there = |other: &RemoteTarget| {
             (&other.endpoint, &other.bucket) == (&target.endpoint, &target.bucket)
         };
@@ -120,7 +57,7 @@ impl Server {
             Some(former) => {
                 let is_same = leads_there(former) && former.is_secure == target.is_secure;
                 if is_same && target.secret.reveal().is_empty() {
-                    let kept = self.target(bucket, id_of(&former.arn)?).await?;
+                    let kept = self.replication.target(bucket, id_of(&former.arn)?).await?;
                     (target.access_key, target.secret) = (kept.access_key, kept.secret);
                 }
                 target.arn.clone_from(&former.arn);
@@ -131,7 +68,7 @@ impl Server {
                 return Err(Refusal::because(Reason::InvalidArgument, why).into());
             }
             None => {
-                let uuid = uuid(self.inner.runtime.random_u128());
+                let uuid = uuid(self.store.runtime().random_u128());
                 target.arn = format!("{ARN_PREFIX}{}:{uuid}:{}", target.region, target.bucket);
             }
         }
@@ -140,7 +77,9 @@ impl Server {
         }
         target.source = bucket.incarnation.0;
         let target = self.checked(bucket, target).await?;
-        self.keep_target(&name_of(&bucket.name, id_of(&target.arn)?), Some(&target)).await?;
+        self.replication
+            .keep_target(&name_of(&bucket.name, id_of(&target.arn)?), Some(&target))
+            .await?;
         Ok(target.arn)
     }
 
@@ -153,7 +92,7 @@ impl Server {
         let ask = async |target: &RemoteTarget, subresource: &str| {
             let mut call = Call::of_bucket(Method::GET, subresource);
             call.headers.insert(SOURCE, HeaderValue::from(bucket.incarnation.0));
-            Remote { server: self, target }.ask(call).await
+            Remote { client: &self.client, target }.ask(call).await
         };
         let text = |document: &[u8], root: &str, name: &str| {
             xml::parse(document, root).ok()?.child_text(name).map(str::to_owned)
@@ -196,59 +135,28 @@ impl Server {
         Ok(target)
     }
 
-    async fn keep_target(&self, name: &str, target: Option<&RemoteTarget>) -> Result<(), Failure> {
-        match self.identities().change(name, |_| Ok::<_, Failure>(target.cloned())).await {
-            Ok(()) => Ok(()),
-            Err(Unchanged::Failed(error)) => Err(error.into()),
-            Err(Unchanged::Refused(failure)) => Err(failure),
-        }
-    }
-
-    async fn remove_target(&self, bucket: &Bucket, arn: &str) -> Result<(), Failure> {
-        let is_there = self.targets_of(bucket).await?.iter().any(|target| target.arn == arn);
+    pub(crate) async fn remove_target(&self, bucket: &Bucket, arn: &str) -> Result<(), Failure> {
+        let is_there =
+            self.replication.targets_of(bucket).await?.iter().any(|target| target.arn == arn);
         let id = TargetId::of_arn(arn).filter(|_| is_there);
         let id = id.ok_or(Refusal::from(Reason::RemoteTargetMissing))?;
-        if self
-            .store()
-            .replication(bucket)
-            .await?
-            .is_some_and(|rules| rules.targets().contains(&id))
+        if self.store.replication(bucket).await?.is_some_and(|rules| rules.targets().contains(&id))
         {
             return Err(Refusal::from(Reason::RemoteTargetInUse).into());
         }
-        self.keep_target(&name_of(&bucket.name, id), None).await
+        self.replication.keep_target(&name_of(&bucket.name, id), None).await
     }
 
-    /// Removes the targets of a bucket that was deleted or has no rules. Leftover targets have no
-    /// effect.
-    pub(in crate::s3) async fn forget_targets(&self, bucket: &str) {
-        let forget = async {
-            for (name, _) in self.identities().list::<RemoteTarget>().await? {
-                if name.split_once('/').is_some_and(|(of, _)| of == bucket) {
-                    self.keep_target(&name, None).await?;
-                }
-            }
-            Ok::<(), Failure>(())
-        };
-        if let Err(failure) = Box::pin(forget).await {
-            tracing::warn!(
-                bucket,
-                "unused replication targets could not be removed: {}",
-                failure.message
-            );
-        }
-    }
-
-    async fn tell_targets(&self, buckets: &[Bucket]) -> Result<Vec<Value>, Failure> {
+    pub(crate) async fn tell_targets(&self, buckets: &[Bucket]) -> Result<Vec<Value>, Failure> {
         let mut told = Vec::new();
-        for (_, target) in self.identities().list::<RemoteTarget>().await? {
+        for (_, target) in self.identities.list::<RemoteTarget>().await? {
             let Some(bucket) = buckets.iter().find(|one| one.incarnation.0 == target.source) else {
                 continue;
             };
-            let mut all = self.figures_of(&bucket.name).await?;
+            let mut all = self.replication.figures_of(&bucket.name).await?;
             let figures =
                 TargetId::of_arn(&target.arn).and_then(|id| all.remove(&id)).unwrap_or_default();
-            let now_ms = self.inner.runtime.wall().0;
+            let now_ms = self.store.runtime().wall().0;
             told.push(json!({
                 "sourcebucket": bucket.name,
                 "endpoint": target.endpoint,

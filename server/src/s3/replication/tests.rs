@@ -105,7 +105,7 @@ fn tidy(world: &World) {
 }
 
 fn start_sender(world: &World) {
-    world.runtime.spawn(world.server().clone().replicate_forever(async || true));
+    world.runtime.spawn(world.server().replicator().replicate_forever(async || true));
 }
 
 fn set_target(world: &World, site: usize, more: &Value) -> Told {

@@ -24,7 +24,7 @@ fn address(host: u8) -> IpAddr {
 /// Bytes in use: authenticated, anonymous.
 fn used(world: &World) -> (u64, u64) {
     world.simulation.run_for(Duration::from_secs(1));
-    let pools = &world.server().inner.request_memory;
+    let pools = &world.server().request_memory();
     (pools.authenticated.borrow().used, pools.anonymous.borrow().used)
 }
 

@@ -5,6 +5,7 @@
 //! Rules and targets set by an operator are left unchanged. A bucket accepts no writes from a site
 //! until it has the rules that replicate its deletes.
 
+use crate::s3::replication::config::REMOVALS_OWED;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -37,56 +38,15 @@ const SETTINGS: [(&str, &str); 3] = [
     (POLICY, bucket_policy::POLICY),
     (TAGS, BUCKET_TAGS),
 ];
-/// The removal of a bucket waits for those of its versions so often, and so long each time.
-const LOOKS: u32 = 50;
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-const REMOVALS_OWED: &str =
-    "Another site still has versions that were removed here; try again when it has caught up.";
 const NOT_PUBLIC: &[u8] =
     b"<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls>\
     <IgnorePublicAcls>true</IgnorePublicAcls><BlockPublicPolicy>true</BlockPublicPolicy>\
     <RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
 
-impl Server {
-    pub(in crate::s3) async fn refuse_rules_at_site(&self) -> Result<(), Failure> {
-        let text = "Site replication manages the replication rules and targets of this \
-            deployment's buckets.";
-        if self.is_site().await? { Err(Failure::new(Code::InvalidRequest, text)) } else { Ok(()) }
-    }
-
-    /// Fails unless the bucket has its site replication rules. Called before a site may write to
-    /// it.
-    pub(in crate::s3) async fn require_rules_for_sites(&self, name: &str) -> Result<(), Failure> {
-        let rules = self.store().replication(&self.store().bucket(name).await?).await?;
-        let text =
-            "The bucket is new on this site and is not set up for site replication yet; try again.";
-        match rules.is_some_and(|rules| !rules.sites().is_empty()) {
-            true => Ok(()),
-            false => Err(Failure::new(Code::ServiceUnavailable, text)),
-        }
-    }
-
-    /// Waits for a bucket's pending deletes. Deleting the bucket would drop them, and the other
-    /// sites would keep the versions and therefore the bucket.
-    pub(in crate::s3) async fn await_removals_at_sites(&self, name: &str) -> Result<(), Failure> {
-        if !self.is_site().await? {
-            return Ok(());
-        }
-        let bucket = self.store().bucket(name).await?;
-        for _ in 0..LOOKS {
-            if !self.store().owes_removals(&bucket).await? {
-                return Ok(());
-            }
-            self.inner.runtime.sleep(LOOK_INTERVAL).await;
-        }
-        Err(Failure::new(Code::BucketNotEmpty, REMOVALS_OWED))
-    }
-}
-
 impl League<'_> {
     pub(super) async fn find_bucket(&self, name: &str) -> Result<Option<Found>, Failure> {
-        let store = self.server.store();
+        let store = &self.server.store;
         let bucket = match store.bucket(name).await {
             Err(Error::NoSuchBucket) => return Ok(None),
             bucket => bucket?,
@@ -112,10 +72,10 @@ impl League<'_> {
         found: Option<&Found>,
         wanted: Option<&Values>,
     ) -> Result<u64, Failure> {
-        let (server, store) = (self.server, self.server.store());
+        let (server, store) = (self.server, &self.server.store);
         let announce = |kind| {
             let nobody = (&Occasion::default(), &http::HeaderMap::new());
-            server.announce_of(nobody, (kind, name, b""), Version::default);
+            server.events.announce_of(nobody, (kind, name, b""), Version::default);
         };
         let (mark, wanted) = match (found, wanted) {
             (None, None) => return Ok(0),
@@ -132,13 +92,14 @@ impl League<'_> {
                 match deleted {
                     Ok(()) => {
                         announce(Kind::BucketRemoved);
-                        server.forget_targets(name).await;
+                        server.replication.forget_targets(name).await;
                     }
                     Err(Error::BucketNotEmpty) => {
                         // Its policy went with it at the other site, and is not to open it to everybody there again.
                         let is_blocked = found.values.contains_key(POLICY);
                         if is_blocked {
                             server
+                                .buckets
                                 .configure_bucket(name, Configuration::PublicAccess, NOT_PUBLIC)
                                 .await?;
                         }
@@ -177,11 +138,13 @@ impl League<'_> {
             store.set_quota(name, wanted.get(QUOTA).and_then(|bytes| bytes.parse().ok())).await?;
         }
         if let Some(lock) = wanted.get(LOCK).filter(|_| differs(LOCK)) {
-            server.import_lock(name, lock.as_bytes()).await?;
+            server.buckets.import_lock(name, lock.as_bytes()).await?;
         }
         match wanted.get(ENCRYPTION) {
             _ if !differs(ENCRYPTION) => {}
-            Some(document) => server.set_shared_encryption(name, document.as_bytes()).await?,
+            Some(document) => {
+                server.buckets.set_shared_encryption(name, document.as_bytes()).await?
+            }
             None => store.set_encryption(name, None, None).await?,
         }
         Ok(mark)
@@ -190,7 +153,7 @@ impl League<'_> {
     /// Gives a bucket one rule per peer site and removes those of former sites. A different `life`
     /// gets new targets, which receive the existing versions.
     pub(super) async fn wire(&self, bucket: &Bucket, life: Option<Life>) -> Result<(), Failure> {
-        let (store, name) = (self.server.store(), &bucket.name);
+        let (store, name) = (&self.server.store, &bucket.name);
         if !self.others.is_empty() && bucket.versioning != Versioning::Enabled {
             store.set_versioning(name, Versioning::Enabled, Exempt::default()).await?;
         }
@@ -205,7 +168,7 @@ impl League<'_> {
             let id = TargetId::of_arn(&arn).expect("it was made here");
             let target = site.address.target(name, self.own.access_key(), site.secret.clone());
             let target = RemoteTarget { arn: arn.clone(), source: bucket.incarnation.0, ..target };
-            if self.server.identities().read(&name_of(id)).await?.as_ref() != Some(&target) {
+            if self.server.identities.read(&name_of(id)).await?.as_ref() != Some(&target) {
                 self.server.change_kept(&name_of(id), |_| Ok(Some(target.clone()))).await?;
             }
             let is_free = |priority: &u32| rules.iter().all(|rule| rule.priority != *priority);

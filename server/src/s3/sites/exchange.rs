@@ -3,6 +3,7 @@
 //! Invariant: both are encrypted with the two sites' shared secret, and a response is valid only
 //! for its request. An intermediary can neither read a user's secret nor create an identity.
 
+use crate::s3::sites::SiteReplicator;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
@@ -51,7 +52,7 @@ fn key_of(site: &Site) -> LessSafeKey {
     cipher(hmac::sign(&key, b"exchange").as_ref().try_into().expect("as long as a key"))
 }
 
-impl Server {
+impl SiteReplicator {
     /// Makes one admin API call to another deployment.
     pub(super) async fn call_site(
         &self,
@@ -68,8 +69,8 @@ impl Server {
         (call.body, call.answer_bytes_max) = (body, ANSWER_BYTES_MAX);
         // The periodic exchange, or the administrator, repeats a call that has failed.
         (call.is_idempotent, call.retries) = (is_idempotent, Retries::NONE);
-        let remote = Remote { server: self, target: &target };
-        match select(pin!(remote.ask(call)), pin!(self.inner.runtime.sleep(PATIENCE))).await {
+        let remote = Remote { client: &self.client, target: &target };
+        match select(pin!(remote.ask(call)), pin!(self.store.runtime().sleep(PATIENCE))).await {
             Either::Left((answer, _)) => Ok(answer?.body),
             Either::Right(_) => Err(Trouble::of_target("the request timed out")),
         }

@@ -96,7 +96,7 @@ impl League<'_> {
         mut noted: BTreeMap<Item, u64>,
     ) -> Result<Vec<Item>, Failure> {
         let (kept, mut changed, mut births) =
-            (self.server.identities(), Vec::new(), BTreeMap::new());
+            (&self.server.identities, Vec::new(), BTreeMap::new());
         let mut compare = |kind, name, found: Option<Found>| {
             let item = Item { kind, name };
             if noted.remove(&item) != found.as_ref().map(fingerprint) {
@@ -119,7 +119,7 @@ impl League<'_> {
     }
 
     pub(super) async fn find_identity(&self, item: &Item) -> Result<Option<Found>, Failure> {
-        let (kept, name) = (self.server.identities(), &item.name);
+        let (kept, name) = (&self.server.identities, &item.name);
         Ok(match item.kind {
             Kind::Policy => kept.read(name).await?.as_ref().and_then(of_policy),
             Kind::Group => kept.read(name).await?.as_ref().and_then(of_group),
@@ -139,9 +139,9 @@ impl League<'_> {
 
     /// With a birth, which it is given where it has none yet. Later ones are greater.
     async fn user(&self, name: &str) -> Result<Option<User>, Failure> {
-        let mut user = self.server.identities().read::<User>(name).await?;
+        let mut user = self.server.identities.read::<User>(name).await?;
         if user.as_ref().is_some_and(|user| user.birth.is_none()) {
-            let runtime = &self.server.inner.runtime;
+            let runtime = self.server.store.runtime();
             let birth = runtime.wall().0 << 20 | runtime.random_u64() >> 44;
             let give = |held: Option<User>| {
                 user = held.map(|held| User { birth: held.birth.or(Some(birth)), ..held });
@@ -202,7 +202,7 @@ impl League<'_> {
         if let Some(wanted) = wanted.filter(|wanted| wanted.values.contains_key(ENABLED)) {
             self.check_references(entry, wanted).await?;
         }
-        let updated_ms = self.server.inner.runtime.wall().0;
+        let updated_ms = self.server.store.runtime().wall().0;
         match entry.item.kind {
             Kind::Policy => {
                 let policy = |Found { mark, values }: &Found| NamedPolicy {
@@ -234,8 +234,8 @@ impl League<'_> {
     ) -> Result<(), Failure> {
         let (name, before) = (&entry.item.name, entry.found());
         if wanted.is_some()
-            && (self.server.inner.gate.is_reserved(name)
-                || self.server.identities().read::<AccessKey>(name).await?.is_some())
+            && (self.server.auth.gate.is_reserved(name)
+                || self.server.identities.read::<AccessKey>(name).await?.is_some())
         {
             return Err(name_is_taken());
         }
@@ -272,7 +272,7 @@ impl League<'_> {
 
     async fn remove_keys(&self, parent: &str) -> Result<(), Failure> {
         let is_its = |key: &AccessKey| key.parent == parent && is_of_user(key);
-        let keys = self.server.identities().list_with::<AccessKey>(&[parent]).await?;
+        let keys = self.server.identities.list_with::<AccessKey>(&[parent]).await?;
         for (name, _) in keys.iter().filter(|(_, key)| is_its(key)) {
             self.server.change_kept(name, |held| Ok(held.filter(|key| !is_its(key)))).await?;
         }
@@ -286,8 +286,8 @@ impl League<'_> {
             return self.replace(entry, of, None).await;
         };
         let (name, parent, kept) =
-            (&entry.item.name, text(values, PARENT), self.server.identities());
-        let is_reserved = |name| self.server.inner.gate.is_reserved(name);
+            (&entry.item.name, text(values, PARENT), &self.server.identities);
+        let is_reserved = |name| self.server.auth.gate.is_reserved(name);
         if is_reserved(name) || is_reserved(&parent) || kept.read::<User>(name).await?.is_some() {
             return Err(name_is_taken());
         }

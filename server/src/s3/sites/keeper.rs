@@ -4,7 +4,9 @@
 //! Invariants: the task holds only caches, so it may stop at any time. While nothing changes, a
 //! round reads no identities and sends one request to each site.
 
+use crate::s3::sites::SiteReplicator;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -62,19 +64,19 @@ struct Link {
     silent_since: Option<Moment>,
 }
 
-impl Server {
+impl SiteReplicator {
     /// Runs for as long as the core does, and works while it `is_in_charge`.
-    pub async fn keep_sites_forever(self, is_in_charge: impl AsyncFn() -> bool) {
+    pub async fn keep_sites_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
         let mut keeper = Keeper::default();
         loop {
-            self.inner.runtime.sleep(INTERVAL).await;
+            self.store.runtime().sleep(INTERVAL).await;
             // That the first set cannot be read is logged by who watches its drives.
-            let Ok(Some(own)) = self.membership().await else { continue };
+            let Ok(Some(own)) = self.replication.membership().await else { continue };
             if !is_in_charge().await {
                 keeper = Keeper::default();
             } else if let Err(failure) = Box::pin(keeper.round(&self, own)).await {
                 let text = format!("site replication is delayed: {}", failure.message);
-                keeper.tell(self.inner.runtime.now(), text);
+                keeper.tell(self.store.runtime().now(), text);
             }
         }
     }
@@ -89,7 +91,7 @@ impl Keeper {
         }
     }
 
-    async fn round(&mut self, server: &Server, own: Membership) -> Result<(), Failure> {
+    async fn round(&mut self, server: &SiteReplicator, own: Membership) -> Result<(), Failure> {
         let mut league = server.league_of(own).await?;
         let sites = (league.own.ticket.clone(), league.others.clone());
         if sites != self.sites || league.own.has_left {
@@ -104,7 +106,7 @@ impl Keeper {
         let noticed = self.notice(&mut league).await;
         for (ticket, site) in &league.others {
             let mut link = self.links.remove(ticket).unwrap_or_default();
-            let now = server.inner.runtime.now();
+            let now = server.store.runtime().now();
             if link.silent_since.is_none_or(|since| now.since(since) >= RETRIED_AFTER) {
                 let heard = self.take_from(&league, (ticket, site), &mut link).await;
                 let site = &site.address.name;
@@ -115,7 +117,7 @@ impl Keeper {
                     (Ok(()), Some(_)) => tracing::info!(site, "peer site is back online"),
                     _ => {}
                 }
-                link.silent_since = heard.is_err().then(|| server.inner.runtime.now());
+                link.silent_since = heard.is_err().then(|| server.store.runtime().now());
             }
             self.links.insert(ticket.clone(), link);
         }
@@ -167,7 +169,7 @@ impl Keeper {
 
     async fn notice_identities(&mut self, league: &League<'_>) -> Result<(), Failure> {
         let (revision, now) =
-            (league.server.identities().revision().await?, league.server.inner.runtime.now());
+            (league.server.identities.revision().await?, league.server.store.runtime().now());
         if let Some((compared, at)) = &self.compared
             && *compared == revision
             && now.since(*at) < COMPARED_EVERY
@@ -192,7 +194,7 @@ impl Keeper {
     }
 
     async fn notice_buckets(&mut self, league: &League<'_>) -> Result<(), Failure> {
-        let all = league.server.store().buckets().await?;
+        let all = league.server.store.buckets().await?;
         let all: BTreeMap<_, _> = all.into_iter().map(|one| (one.name.clone(), one)).collect();
         self.buckets.retain(|name, seen| all.get(name) == Some(seen));
         let names = all.keys().chain(self.noted_buckets.keys());
@@ -218,7 +220,7 @@ impl Keeper {
                     "bucket {} is not replicated to the other sites yet: {message}",
                     item.name
                 );
-                self.tell(league.server.inner.runtime.now(), text);
+                self.tell(league.server.store.runtime().now(), text);
             }
         }
         Ok(())
@@ -231,7 +233,7 @@ impl Keeper {
         link: &mut Link,
     ) -> Result<(), Trouble> {
         let (server, own) = (league.server, |failure: Failure| Trouble::own(failure.message));
-        let (account, now) = (league.ask(site, None).await?, server.inner.runtime.now());
+        let (account, now) = (league.ask(site, None).await?, server.store.runtime().now());
         league.remove(&account.removed).await.map_err(own)?;
         for (page, _) in link.left.extract_if(.., |_, since| now.since(*since) >= RETRIED_AFTER) {
             link.taken.remove(&page);
@@ -251,7 +253,7 @@ impl Keeper {
         let mut has_changed = false;
         for some in kinds.flat_map(|kind| kind.chunks(ITEMS_IN_FLIGHT)) {
             // It may have been removed since it was asked.
-            if !matches!(server.identities().read::<Site>(ticket).await, Ok(Some(_))) {
+            if !matches!(server.identities.read::<Site>(ticket).await, Ok(Some(_))) {
                 pages.clear();
                 break;
             }
@@ -278,7 +280,7 @@ impl Keeper {
         link.taken.extend(pages);
         if has_changed {
             self.compared = None;
-            server.identities().publish().await.map_err(Trouble::own)?;
+            server.identities.publish().await.map_err(Trouble::own)?;
         }
         Ok(())
     }
@@ -289,20 +291,20 @@ impl League<'_> {
     async fn clear_away(&self) -> Result<(), Failure> {
         let (server, own) = (self.server, &self.own);
         if server.shut_out(|ticket| own.removed.contains(ticket)).await? {
-            server.identities().publish().await?;
+            server.identities.publish().await?;
         }
-        let mut former = server.identities().list::<SealedEntry>().await?;
+        let mut former = server.identities.list::<SealedEntry>().await?;
         former.retain(|(name, _)| own.has_left || !name.starts_with(&own.ticket));
-        let sites = server.identities().list::<Site>().await?;
+        let sites = server.identities.list::<Site>().await?;
         // What was listed is not that of a later membership.
-        if server.membership().await?.as_ref() != Some(own) {
+        if server.replication.membership().await?.as_ref() != Some(own) {
             return Ok(());
         }
         if own.has_left {
             if server.shut_out(|ticket| sites.iter().any(|site| site.0 == ticket)).await? {
-                server.identities().publish().await?;
+                server.identities.publish().await?;
             }
-            for bucket in server.store().buckets().await? {
+            for bucket in server.store.buckets().await? {
                 self.wire(&bucket, None).await?;
             }
         }
@@ -310,8 +312,8 @@ impl League<'_> {
             server.change_kept::<SealedEntry>(&name, |_| Ok(None)).await?;
         }
         if own.has_left {
-            let summary = server.store().value_to_change(SUMMARY).await?;
-            server.store().change_value(summary, None).await?;
+            let summary = server.store.value_to_change(SUMMARY).await?;
+            server.store.change_value(summary, None).await?;
             server
                 .change_kept::<Membership>(Membership::OWN, |held| {
                     Ok(held.filter(|held| held != own))

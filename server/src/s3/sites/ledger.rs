@@ -45,7 +45,7 @@ impl League<'_> {
             Ok(entry) => show(entry),
             Err(failure) => outcome = Err(failure),
         };
-        self.server.identities().each_opened(&beginning, each).await?;
+        self.server.identities.each_opened(&beginning, each).await?;
         outcome
     }
 
@@ -65,7 +65,7 @@ impl League<'_> {
     }
 
     pub(super) async fn entry(&self, item: &Item) -> Result<Entry, Failure> {
-        let held = self.server.identities().read(&self.name_of(item)).await?;
+        let held = self.server.identities.read(&self.name_of(item)).await?;
         Ok(held.as_ref().map(read).transpose()?.unwrap_or_else(|| Entry::blank(item.clone())))
     }
 
@@ -76,7 +76,7 @@ impl League<'_> {
             Kind::Bucket => self.find_bucket(&item.name).await?,
             _ => self.find_identity(item).await?,
         };
-        let runtime = &self.server.inner.runtime;
+        let runtime = self.server.store.runtime();
         let stamp = Stamp(runtime.wall().0, runtime.random_u64() as u32);
         let joined_ms = self.own.is_newcomer.then_some(self.own.address.joined_ms);
         self.write(&before, before.noticing(found.as_ref(), joined_ms, stamp)).await
@@ -117,14 +117,14 @@ impl League<'_> {
         self.write(&entry, taken).await?;
         // Its versions wait for that.
         if item.kind == Kind::Bucket && !life.is_over {
-            self.wire(&self.server.store().bucket(&item.name).await?, Some(life)).await?;
+            self.wire(&self.server.store.bucket(&item.name).await?, Some(life)).await?;
         }
         Ok(())
     }
 
     /// The summary that the site sync task last stored.
     pub(super) async fn summary(&self) -> Result<Summary, Failure> {
-        let kept = self.server.store().value(SUMMARY).await?.unwrap_or_default();
+        let kept = self.server.store.value(SUMMARY).await?.unwrap_or_default();
         let (ticket, summary): (String, Summary) =
             serde_json::from_slice(&kept).unwrap_or_default();
         Ok(if ticket == self.own.ticket { summary } else { Summary::new() })
@@ -132,9 +132,9 @@ impl League<'_> {
 
     pub(super) async fn write_summary(&self, summary: &Summary) -> Result<(), Failure> {
         let text = serde_json::to_vec(&(&self.own.ticket, summary)).expect("numbers");
-        let before = self.server.store().value_to_change(SUMMARY).await?;
+        let before = self.server.store.value_to_change(SUMMARY).await?;
         if before.bytes.as_deref() != Some(&text[..]) {
-            self.server.store().change_value(before, Some(text.into())).await?;
+            self.server.store.change_value(before, Some(text.into())).await?;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! Administrator credentials are used for that call only and are not stored. A removal is durable
 //! and in force on this site before the call returns.
 
+use crate::s3::sites::SiteReplicator;
 use std::collections::BTreeSet;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -29,27 +30,27 @@ fn refusal(why: impl std::fmt::Display) -> Failure {
     Refusal::because(Reason::SitesRefused, why).into()
 }
 
-impl Server {
+impl SiteReplicator {
     pub(super) async fn add_sites(&self, query: &Query, body: &[u8]) -> Result<Value, Failure> {
         if query.get("replicateILMExpiry") == Some("true") {
             return Err(Failure::not_implemented("--replicate-ilm-expiry"));
         }
-        self.store().require_all_upgraded("site replication").await?;
+        self.store.require_all_upgraded("site replication").await?;
         let (named, mut all) = (parse_named(body)?, Vec::new());
         for one in &named {
             let told = self.introduction_of(one).await?;
             let (deployment, region) = (told.deployment.clone(), told.region.clone());
             all.push((Address { deployment, region, ..one.address.clone() }, told));
         }
-        let asked = self.store().deployment().to_string();
-        let runtime = &self.inner.runtime;
+        let asked = self.store.deployment().to_string();
+        let runtime = self.store.runtime();
         let invitations = invitations(&all, &asked, runtime.wall().0, || runtime.random_u64());
         let mut invited: Vec<_> = named.iter().zip(invitations.map_err(refusal)?).collect();
         // If this is cut off and repeated, the founder is known by being a site already.
         invited.sort_by_key(|(_, invitation)| invitation.membership.is_newcomer);
         for (Named { address, access_key, secret }, invitation) in invited {
             let (text, key) = (serde_json::to_vec(&invitation).expect("texts"), secret.clone());
-            let sealing = self.inner.runtime.aside(move || sealed::seal(key.reveal(), &text));
+            let sealing = self.store.runtime().aside(move || sealed::seal(key.reveal(), &text));
             let body = sealing.await.map_err(Error::Aside)?.into();
             if let Err(trouble) =
                 self.call_site(address, (access_key, secret), Call::Invite, body).await
@@ -89,13 +90,13 @@ impl Server {
     }
 
     pub(super) async fn introduce(&self) -> Result<String, Failure> {
-        self.store().require_all_upgraded("site replication").await?;
+        self.store.require_all_upgraded("site replication").await?;
         let (membership, others) = self.league().await?.map(|one| (one.own, one.others)).unzip();
         let others = others.into_iter().flatten().map(|(ticket, site)| (ticket, site.address));
         let introduction = Introduction {
-            deployment: self.store().deployment().to_string(),
-            region: self.region().as_deref().unwrap_or_default().to_owned(),
-            has_buckets: !self.store().buckets().await?.is_empty(),
+            deployment: self.store.deployment().to_string(),
+            region: self.auth.region().as_deref().unwrap_or_default().to_owned(),
+            has_buckets: !self.store.buckets().await?.is_empty(),
             membership,
             others: others.collect(),
         };
@@ -103,12 +104,12 @@ impl Server {
     }
 
     pub(super) async fn follow_invitation(&self, body: &[u8]) -> Result<(), Failure> {
-        self.store().require_all_upgraded("site replication").await?;
+        self.store.require_all_upgraded("site replication").await?;
         let Invitation { membership, others } =
             serde_json::from_slice(body).map_err(|_| Refusal::from(Reason::BodyUnreadable))?;
         let is_ticket =
             |text: &str| text.len() <= 64 && text.bytes().all(|one| one.is_ascii_alphanumeric());
-        if membership.address.deployment != self.store().deployment().to_string()
+        if membership.address.deployment != self.store.deployment().to_string()
             || !others
                 .iter()
                 .map(|other| &other.0)
@@ -133,7 +134,7 @@ impl Server {
             self.change_kept(ticket, |_| Ok(Some(site.clone()))).await?;
         }
         self.shut_out(|ticket| others.iter().all(|other| other.0 != ticket)).await?;
-        Ok(self.identities().publish().await?)
+        Ok(self.identities.publish().await?)
     }
 
     pub(super) async fn remove_sites(&self, body: &[u8]) -> Result<Value, Failure> {
@@ -182,7 +183,7 @@ impl Server {
 
     /// Revokes the credentials of these sites and returns whether any existed.
     pub(super) async fn shut_out(&self, is_meant: impl Fn(&str) -> bool) -> Result<bool, Failure> {
-        let mut sites = self.identities().list::<Site>().await?;
+        let mut sites = self.identities.list::<Site>().await?;
         sites.retain(|(ticket, _)| is_meant(ticket));
         for (ticket, site) in &sites {
             self.change_kept::<Site>(ticket, |_| Ok(None)).await?;
@@ -217,6 +218,6 @@ impl League<'_> {
         let is_meant =
             |one: &str| tickets.contains(one) || has_left && self.others.contains_key(one);
         self.server.shut_out(is_meant).await?;
-        Ok(self.server.identities().publish().await?)
+        Ok(self.server.identities.publish().await?)
     }
 }

@@ -96,10 +96,10 @@ impl Sites {
             sent.borrow_mut().push(Sent { from, host, request, body, answer });
             answered.map(Result::ok).boxed_local()
         });
-        world.runtime.spawn(world.server().clone().replicate_forever(async || true));
+        world.runtime.spawn(world.server().replicator().replicate_forever(async || true));
         let is_stopped = Rc::clone(&self.is_stopped);
         let is_in_charge = async move || !is_stopped[from].get();
-        world.runtime.spawn(world.server().clone().keep_sites_forever(is_in_charge));
+        world.runtime.spawn(world.server().site_replicator().keep_sites_forever(is_in_charge));
         world
     }
 

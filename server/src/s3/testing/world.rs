@@ -171,12 +171,12 @@ impl World {
             part: Part { node: "node:9000".to_owned(), core: 0, cores: 1 },
             health: Box::new(move |health| std::future::ready(healthy(health)).boxed_local()),
             metrics,
-            admin: Box::new(admin),
+            admin: Rc::new(admin),
             look: Rc::new(look),
             errands,
             lines,
         };
-        let server = Server::new(store.clone(), runtime.clone().into(), settings, node);
+        let server = Server::new(store.clone(), settings, node);
         let both = (Rc::clone(server.onlookers()), Rc::clone(server.listeners()));
         assert!(onlookers.set(both).is_ok(), "it is made once");
         let peer = Cell::new(IpAddr::V4(Ipv4Addr::LOCALHOST));

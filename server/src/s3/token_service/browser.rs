@@ -5,6 +5,7 @@
 //! the deployment's key. The cookie grants no access by itself, and no other request uses it. The
 //! console follows the same steps and keeps the encrypted state in its page.
 
+use crate::s3::token_service::TokenService;
 use basalt_engine::handle::RuntimeHandle;
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_net::mailbox::Mailbox;
@@ -52,7 +53,7 @@ impl Step {
     }
 }
 
-impl Server {
+impl TokenService {
     pub(in crate::s3) async fn sign_in_browser(
         &self,
         step: Step,
@@ -67,7 +68,7 @@ impl Server {
             return Err(Failure::new(Code::AccessDenied, text));
         }
         let query = Target::parse("/", uri.query())?.query;
-        let providers = self.inner.identities.providers().await?;
+        let providers = self.identities.providers().await?;
         let offered: Vec<&Provider> =
             providers.openid.iter().filter(|one| one.client.is_offered).collect();
         match (step, query.get("provider"), &offered[..]) {
@@ -92,9 +93,9 @@ impl Server {
         let back = self.way_back(&provider.client, headers);
         let secure = if back.starts_with("https:") { "; Secure" } else { "" };
         let attempt = Attempt::new(provider, back, now_ms);
-        let mut answer = pages::redirect(&self.inner.verifier.way_there(provider, &attempt).await?);
+        let mut answer = pages::redirect(&self.verifier.way_there(provider, &attempt).await?);
         let attempt = Secret::new(serde_json::to_string(&attempt).expect("texts and a number"));
-        let sealed = self.inner.identities.keys().await?.seal(NAME, &attempt);
+        let sealed = self.identities.keys().await?.seal(NAME, &attempt);
         answer::set(
             &mut answer,
             SET_COOKIE,
@@ -105,10 +106,10 @@ impl Server {
 
     /// A provider sends browsers to those addresses alone that it was told, whichever host a request names.
     fn way_back(&self, client: &Client, headers: &HeaderMap) -> String {
-        match (&client.redirect_uri, self.public_url()) {
+        match (&client.redirect_uri, self.endpoint.public_url()) {
             (Some(uri), _) => uri.clone(),
             (None, Some(url)) if !client.follows_host => format!("{url}{RETURN}"),
-            (None, _) => self.origin_asked(headers) + RETURN,
+            (None, _) => self.endpoint.origin_asked(headers) + RETURN,
         }
     }
 
@@ -119,7 +120,7 @@ impl Server {
         headers: &HeaderMap,
         arrival: Arrival,
     ) -> Result<Answer, Failure> {
-        let keys = self.inner.identities.keys().await?;
+        let keys = self.identities.keys().await?;
         let (guest, made) = self.redeem(offered, attempts(headers, &keys), query, arrival).await?;
         let mut answer = pages::credentials(&guest, &made);
         answer::set(&mut answer, SET_COOKIE, &cookie("", 0));
@@ -134,14 +135,14 @@ impl Server {
         back: String,
         purpose: &str,
     ) -> Result<(String, String), Failure> {
-        let providers = self.inner.identities.providers().await?;
+        let providers = self.identities.providers().await?;
         let named = providers.openid.iter().find(|one| one.client.is_offered && one.name == name);
         let provider = named.ok_or_else(|| invalid("No identity provider has this name."))?;
         let back = provider.client.redirect_uri.clone().unwrap_or(back);
-        let attempt = Attempt::new(provider, back, self.inner.runtime.wall().0).marked(OF_CONSOLE);
-        let url = self.inner.verifier.way_there(provider, &attempt).await?;
+        let attempt = Attempt::new(provider, back, self.runtime.wall().0).marked(OF_CONSOLE);
+        let url = self.verifier.way_there(provider, &attempt).await?;
         let attempt = Secret::new(serde_json::to_string(&attempt).expect("texts and a number"));
-        Ok((url, self.inner.identities.keys().await?.seal(purpose, &attempt)))
+        Ok((url, self.identities.keys().await?.seal(purpose, &attempt)))
     }
 
     pub(in crate::s3) async fn end_for_console(
@@ -150,10 +151,10 @@ impl Server {
         query: &Query,
         arrival: Arrival,
     ) -> Result<Temporary, Failure> {
-        let providers = self.inner.identities.providers().await?;
+        let providers = self.identities.providers().await?;
         let offered: Vec<&Provider> =
             providers.openid.iter().filter(|one| one.client.is_offered).collect();
-        let opened = self.inner.identities.keys().await?.open(purpose, sealed);
+        let opened = self.identities.keys().await?.open(purpose, sealed);
         let attempt = opened.and_then(|opened| serde_json::from_str(opened.reveal()).ok());
         Ok(self.redeem(&offered, attempt.into_iter(), query, arrival).await?.1)
     }
@@ -185,9 +186,9 @@ impl Server {
             .ok_or_else(|| invalid("The identity provider has sent no code."))?;
         let brought = Brought { code, issuer: query.get("iss") };
         let (guest, ends_ms) =
-            self.inner.verifier.guest_by_code(provider, &attempt, brought, now_ms).await?;
+            self.verifier.guest_by_code(provider, &attempt, brought, now_ms).await?;
         // The provider has taken its time.
-        let seconds = ends_ms.saturating_sub(self.inner.runtime.wall().0) / 1000;
+        let seconds = ends_ms.saturating_sub(self.runtime.wall().0) / 1000;
         let wanted = Wanted { seconds: None, policy: None };
         let made = self.make_for(&guest, seconds.min(SECONDS_MAX), &wanted, arrival).await?;
         Ok((guest, made))

@@ -1,6 +1,8 @@
 //! Issues temporary credentials to federated users, who have no access key and authenticate through
 //! an identity provider.
 
+use crate::s3::token_service::TokenService;
+use std::rc::Rc;
 use std::time::Duration;
 
 use basalt_engine::handle::RuntimeHandle;
@@ -17,11 +19,11 @@ use crate::s3::target::Query;
 use crate::sign_in::openid::{Grants, Provider, Shown};
 use crate::sign_in::{self, Guest, Providers, Source};
 
-impl Server {
+impl TokenService {
     /// Keeps the access keys of LDAP users in sync with the directory while this core
     /// `is_in_charge`.
-    pub async fn follow_directory_forever(self, is_in_charge: impl AsyncFn() -> bool) {
-        self.inner.identities.follow_directory_forever(&self.inner.directories, is_in_charge).await;
+    pub async fn follow_directory_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
+        self.identities.follow_directory_forever(&self.directories, is_in_charge).await;
     }
 
     /// Issues credentials to a user authenticated by an identity provider.
@@ -52,7 +54,7 @@ impl Server {
             other => return Err(unsupported(other)),
         };
         let wanted = Wanted::read(form)?;
-        let providers = self.inner.identities.providers().await?;
+        let providers = self.identities.providers().await?;
         let provider = asked(&providers, form.filled("RoleArn"))?;
         // SDKs send a token file as it is, with its final newline.
         let trimmed = |name| form.get(name).map(str::trim_ascii).filter(|text| !text.is_empty());
@@ -62,7 +64,7 @@ impl Server {
             access_token: trimmed("WebIdentityAccessToken"),
             nonce: None,
         };
-        let (guest, ends_ms) = self.inner.verifier.guest(provider, shown, now_ms).await?;
+        let (guest, ends_ms) = self.verifier.guest(provider, shown, now_ms).await?;
         // No longer than the provider vouches for it.
         let seconds = ends_ms.saturating_sub(now_ms) / 1000;
         let seconds = seconds.min(wanted.seconds.unwrap_or(SECONDS_MAX));
@@ -82,10 +84,10 @@ impl Server {
         };
         let shown = (filled("LDAPUsername")?, filled("LDAPPassword")?);
         let wanted = Wanted::read(form)?;
-        let providers = self.inner.identities.providers().await?;
+        let providers = self.identities.providers().await?;
         let directory = providers.ldap.as_ref();
         let directory = directory.ok_or_else(|| invalid("No LDAP directory is set up here."))?;
-        let guest = self.inner.directories.guest(directory, shown, arrival.peer).await?;
+        let guest = self.directories.guest(directory, shown, arrival.peer).await?;
         let seconds = wanted.seconds.unwrap_or(SECONDS);
         let made = self.make_for(&guest, seconds, &wanted, arrival).await?;
         let (root, result) =
@@ -101,12 +103,12 @@ impl Server {
         seconds: u64,
         arrival: Arrival,
     ) -> Result<Option<Temporary>, Failure> {
-        let providers = self.inner.identities.providers().await?;
+        let providers = self.identities.providers().await?;
         let is_filled = !shown.0.is_empty() && !shown.1.is_empty();
         let Some(directory) = providers.ldap.as_ref().filter(|_| is_filled) else {
             return Ok(None);
         };
-        let found = self.inner.directories.guest(directory, shown, arrival.peer).await;
+        let found = self.directories.guest(directory, shown, arrival.peer).await;
         let guest = match found {
             Err(sign_in::Error::Refused(_)) => return Ok(None),
             found => found?,
@@ -124,7 +126,7 @@ impl Server {
         wanted: &Wanted<'_>,
         arrival: Arrival,
     ) -> Result<Temporary, Failure> {
-        let identities = &self.inner.identities;
+        let identities = &self.identities;
         let policies = identities.rights_of_guest(guest).await?;
         if policies.is_empty() {
             return Err(invalid(match &guest.source {

@@ -1,0 +1,147 @@
+//! The stored configuration of replication: the remote targets of buckets, and membership in a site group.
+
+use crate::admin::refusal::{Reason, Refusal};
+use crate::admin::targets;
+use crate::identity::Identities;
+use crate::identity::Membership;
+use crate::identity::{RemoteTarget, Unchanged};
+use crate::object::Bucket;
+use crate::object::Store;
+use crate::replication::{ARN_PREFIX, TargetId, uuid};
+use crate::s3::answer::{self, Answer};
+use crate::s3::error::{Code, Failure};
+use crate::s3::remote::{Call, Remote, Trouble, region_of_location};
+use crate::s3::request::check_bucket_name;
+use crate::s3::target::Query;
+use crate::s3::{Server, date, xml};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// With it a target is asked whether it keeps versions: the incarnation of the bucket that is to be replicated.
+pub(crate) const SOURCE: HeaderName = HeaderName::from_static("x-basalt-replication-source");
+
+pub(crate) const REMOVALS_OWED: &str =
+    "Another site still has versions that were removed here; try again when it has caught up.";
+
+pub(crate) fn name_of(bucket: &str, target: TargetId) -> String {
+    format!("{bucket}/{target}")
+}
+
+/// The removal of a bucket waits for those of its versions so often, and so long each time.
+const LOOKS: u32 = 50;
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Fails if a bucket is probed as its own target, where it would appear to hold every replica.
+pub(in crate::s3) fn refuse_own_source(
+    headers: &HeaderMap,
+    bucket: &Bucket,
+) -> Result<(), Failure> {
+    match headers.get(SOURCE).is_some_and(|source| *source == bucket.incarnation.0.to_string()) {
+        true => Err(Failure::new(Code::InvalidRequest, "A bucket cannot be its own target.")),
+        false => Ok(()),
+    }
+}
+
+pub(crate) struct ReplicationConfig {
+    pub(crate) store: Store,
+    pub(crate) identities: Identities,
+}
+
+impl ReplicationConfig {
+    /// Lists a bucket's targets without their secrets.
+    pub(crate) async fn targets_of(&self, bucket: &Bucket) -> Result<Vec<RemoteTarget>, Failure> {
+        let all = self.identities.list::<RemoteTarget>().await?.into_iter().map(|(_, one)| one);
+        Ok(all.filter(|target| target.source == bucket.incarnation.0).collect())
+    }
+
+    /// Returns a target with its secret.
+    pub(crate) async fn target(
+        &self,
+        bucket: &Bucket,
+        id: TargetId,
+    ) -> Result<RemoteTarget, Failure> {
+        let target = self.identities.read::<RemoteTarget>(&name_of(&bucket.name, id)).await?;
+        let target = target.filter(|target| target.source == bucket.incarnation.0);
+        Ok(target.ok_or(Refusal::from(Reason::RemoteTargetMissing))?)
+    }
+
+    pub(crate) async fn keep_target(
+        &self,
+        name: &str,
+        target: Option<&RemoteTarget>,
+    ) -> Result<(), Failure> {
+        match self.identities.change(name, |_| Ok::<_, Failure>(target.cloned())).await {
+            Ok(()) => Ok(()),
+            Err(Unchanged::Failed(error)) => Err(error.into()),
+            Err(Unchanged::Refused(failure)) => Err(failure),
+        }
+    }
+
+    /// Removes the targets of a bucket that was deleted or has no rules. Leftover targets have no
+    /// effect.
+    pub(in crate::s3) async fn forget_targets(&self, bucket: &str) {
+        let forget = async {
+            for (name, _) in self.identities.list::<RemoteTarget>().await? {
+                if name.split_once('/').is_some_and(|(of, _)| of == bucket) {
+                    self.keep_target(&name, None).await?;
+                }
+            }
+            Ok::<(), Failure>(())
+        };
+        if let Err(failure) = Box::pin(forget).await {
+            tracing::warn!(
+                bucket,
+                "unused replication targets could not be removed: {}",
+                failure.message
+            );
+        }
+    }
+
+    /// Also one that has ended.
+    pub(crate) async fn membership(&self) -> Result<Option<Membership>, Failure> {
+        Ok(self.identities.read(Membership::OWN).await?)
+    }
+
+    pub(crate) async fn is_site(&self) -> Result<bool, Failure> {
+        Ok(self.membership().await?.is_some_and(|own| !own.has_left))
+    }
+
+    pub(in crate::s3) async fn refuse_rules_at_site(&self) -> Result<(), Failure> {
+        let text = "Site replication manages the replication rules and targets of this \
+            deployment's buckets.";
+        if self.is_site().await? { Err(Failure::new(Code::InvalidRequest, text)) } else { Ok(()) }
+    }
+
+    /// Fails unless the bucket has its site replication rules. Called before a site may write to
+    /// it.
+    pub(in crate::s3) async fn require_rules_for_sites(&self, name: &str) -> Result<(), Failure> {
+        let rules = self.store.replication(&self.store.bucket(name).await?).await?;
+        let text =
+            "The bucket is new on this site and is not set up for site replication yet; try again.";
+        match rules.is_some_and(|rules| !rules.sites().is_empty()) {
+            true => Ok(()),
+            false => Err(Failure::new(Code::ServiceUnavailable, text)),
+        }
+    }
+
+    /// Waits for a bucket's pending deletes. Deleting the bucket would drop them, and the other
+    /// sites would keep the versions and therefore the bucket.
+    pub(in crate::s3) async fn await_removals_at_sites(&self, name: &str) -> Result<(), Failure> {
+        if !self.is_site().await? {
+            return Ok(());
+        }
+        let bucket = self.store.bucket(name).await?;
+        for _ in 0..LOOKS {
+            if !self.store.owes_removals(&bucket).await? {
+                return Ok(());
+            }
+            self.store.runtime().sleep(LOOK_INTERVAL).await;
+        }
+        Err(Failure::new(Code::BucketNotEmpty, REMOVALS_OWED))
+    }
+}
