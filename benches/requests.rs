@@ -19,19 +19,20 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
+use basalt_cluster::core_assignment;
+use basalt_config::environment::Environment;
 use basalt_net::cores::cores_among;
 use basalt_net::node::NodeIndex;
 use basalt_server::cli::{Cli, Command};
 use basalt_server::config::Settings;
-use basalt_server::environment::Environment;
-use basalt_server::node::owners;
 use basalt_server::start;
-use counting_allocator::{Counting, allocations, leave_out_this_thread};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
-use threads::{Spent, Threads};
 use time::OffsetDateTime;
 use time::macros::format_description;
+
+use counting_allocator::{Counting, allocations, leave_out_this_thread};
+use threads::{Spent, Threads};
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
@@ -111,7 +112,7 @@ fn say(line: &str) {
 fn measure(address: SocketAddr, cores: u16) {
     connect(address).ask(&request("PUT", "/bucket", b""));
     let connections = CONNECTIONS.max(cores.into());
-    let dealt = owners::deal(&[vec![NodeIndex(0); 16]], NodeIndex(0), cores.into());
+    let dealt = core_assignment::deal(&[vec![NodeIndex(0); 16]], NodeIndex(0), cores.into());
     let owners = cores_among(&dealt[0]).len() as u64;
     for (bytes, names, requests) in SIZES {
         let body = vec![b'x'; bytes];

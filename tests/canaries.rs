@@ -12,18 +12,17 @@ use std::rc::Rc;
 use std::sync::Once;
 use std::time::Duration;
 
+use basalt_cluster::format::Found;
 use basalt_engine::Error;
 use basalt_engine::request::{Digest, Reply, Request, SetMap};
 use basalt_engine::sim::WallSkew;
 use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, PayloadId, SetIndex, Slot};
 use basalt_net::quorum::Quorums;
-use basalt_server::node::formation::Found;
-use basalt_server::object::repair::watermark::Watermark;
+use basalt_store::repair::watermark::Watermark;
 use basalt_tests::world::degraded::{self, Scenario};
-use basalt_tests::world::late;
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::nemesis::Fault;
-use basalt_tests::world::{Options, Ran, run_cluster_with, run_with};
+use basalt_tests::world::{Options, Ran, late, run_cluster_with, run_with};
 
 const SEEDS: u64 = 10_000;
 /// Where some were found last, after many seeds: they are looked for there first.

@@ -7,16 +7,15 @@
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
+use basalt_cluster::workers::eviction::Limits;
+use basalt_config::pacing::UploadRest;
 use basalt_engine::sim::{Prng, WallSkew, check_seeds, check_seeds_on_all_cores};
 use basalt_net::quorum::Quorums;
-use basalt_server::node::eviction::Limits;
-use basalt_server::node::upkeep::UploadRest;
 use basalt_tests::world::degraded::{self, Scenario};
-use basalt_tests::world::late;
 use basalt_tests::world::nemesis::Fault;
 use basalt_tests::world::pools::{self, Left};
 use basalt_tests::world::rights::{self, Came};
-use basalt_tests::world::{self, Ran};
+use basalt_tests::world::{self, Ran, late};
 
 /// Seeds of a run without further orders: some two thousand with those of the tests below. A cluster
 /// takes twice the time of a node, which has the small sets, and the drives that all fail together, for itself.

@@ -6,12 +6,12 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::supervisor::Sizes;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
-use basalt_server::node::host::Sizes;
-use basalt_server::object::error::SourceError;
-use basalt_server::object::{Body, Checksum, Condition, Put, Source, Span, StorageClass, Sums};
+use basalt_store::error::SourceError;
+use basalt_store::{Body, Checksum, Condition, Put, Source, Span, StorageClass, Sums};
 use basalt_tests::world::clients::{Shared, Workload};
 use basalt_tests::world::fleet::{self, Fleet, Spread};
 use basalt_tests::world::mailbox::{Wire, Wires};
@@ -136,7 +136,7 @@ fn run(state: State) -> Latencies {
         frames: false,
         mends: false,
         purge_pause: None,
-        compare_interval: basalt_server::node::comparison::INTERVAL,
+        compare_interval: basalt_cluster::workers::comparison::INTERVAL,
         eviction: Default::default(),
         lost_after: Duration::from_secs(3600),
         upload_rest: None,
@@ -213,8 +213,7 @@ async fn gets(world: &SimRuntime, store: &SimStore, name: &str, count: usize) ->
     let mut took = Vec::new();
     for number in 0..count {
         let start = world.now();
-        let whole =
-            |info: &basalt_server::object::ObjectInfo| Some(Span { start: 0, end: info.size });
+        let whole = |info: &basalt_store::ObjectInfo| Some(Span { start: 0, end: info.size });
         let got = store.get(BUCKET, &key(name, number), None, whole).await;
         let mut body = got.expect("enough drives answer").1.expect("a span was asked for");
         while body.next().await.expect("enough shards come").is_some() {}

@@ -41,9 +41,8 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Latency, Prng, SimRuntime, Simulation};
-
 use basalt_net::quorum::Quorums;
-use basalt_server::object::{Error, Exempt, Versioning};
+use basalt_store::{Error, Exempt, Versioning};
 
 use clients::{Client, Shared};
 use fleet::{Fleet, Spread};
@@ -51,10 +50,11 @@ use history::{Checked, Need};
 use mailbox::{Tamper, Wires};
 use nemesis::{Fault, Nemesis};
 use node::Machine;
-pub use options::Options;
 use place::Place;
 use rest::{come_to_rest, judge_buckets, write_to_every_bucket};
 use streams::Weather;
+
+pub use options::Options;
 
 /// After everything is put right, the nodes have to be at rest within this.
 const REST_MAX: Duration = Duration::from_secs(400);
@@ -255,7 +255,7 @@ fn machine(
         quorums,
         frames: options.frames,
         mends: true,
-        compare_interval: basalt_server::node::comparison::INTERVAL,
+        compare_interval: basalt_cluster::workers::comparison::INTERVAL,
         purge_pause: options.purge_pause,
         eviction: options.eviction,
         lost_after: options.lost_after,

@@ -25,7 +25,7 @@
 //! | 2112..4088 | zero |
 //! | 4088..4096 | CRC64-NVME of bytes 0..4088 |
 
-mod crc64;
+pub mod crc64;
 #[cfg(target_arch = "x86_64")]
 mod folding;
 

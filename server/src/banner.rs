@@ -4,11 +4,13 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
+use basalt_config::memory::Budget;
+use basalt_config::shell::quoted;
+use basalt_config::topology::capacity;
+use basalt_http::console::Site;
+
 use crate::config::ServerConfig;
-use crate::console::Site;
 use crate::credentials::{Credentials, Origin};
-use crate::memory::Budget;
-use crate::topology::capacity;
 
 /// Region that clients sign for when the server does not care.
 const ANY_REGION: &str = "us-east-1";
@@ -185,15 +187,6 @@ fn outward_address() -> Option<IpAddr> {
     (!address.is_unspecified() && !address.is_loopback()).then_some(address)
 }
 
-/// Quotes `text` as one POSIX shell word.
-pub(crate) fn quoted(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+:@%".contains(&byte);
-    if !text.is_empty() && text.bytes().all(plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 fn count(number: usize, noun: &str) -> String {
     match number {
         1 => format!("1 {noun}"),
@@ -206,19 +199,19 @@ mod tests {
     use std::net::Ipv6Addr;
     use std::path::Path;
 
+    use basalt_cluster::drives::{Drive, State, Terms};
+    use basalt_cluster::peers::config::Cluster;
+    use basalt_config::environment::Environment;
+    use basalt_config::topology::{Place, Topology};
     use basalt_net::node::NodeIndex;
     use basalt_net::wire::handshake::Versions;
+    use basalt_settings::Adjustable;
+    use basalt_store::ClassParity;
+    use basalt_store::wrapping::WrappingKeys;
 
     use super::*;
-    use crate::cluster::Cluster;
     use crate::config::Output;
-    use crate::environment::Environment;
-    use crate::node::drives::{Drive, State, Terms};
-    use crate::object::ClassParity;
-    use crate::settings::Adjustable;
     use crate::start::seats;
-    use crate::topology::{Place, Topology};
-    use crate::wrapping::WrappingKeys;
 
     const MEMORY: Budget =
         Budget { bytes: 3 << 30, cores: 1, arena_bytes: 1 << 30, index_bytes: 512 << 20 };

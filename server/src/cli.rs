@@ -5,12 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
+use basalt_cluster::drives::DATA_FILE;
+use basalt_config::confirmation::Matter;
+use basalt_config::environment::VARIABLES;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
-
-use crate::doubt::Matter;
-use crate::environment::VARIABLES;
-use crate::node::drives::DATA_FILE;
 
 /// Where the help text is broken, so that it reads the same everywhere.
 const HELP_COLUMNS: usize = 100;

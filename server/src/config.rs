@@ -4,32 +4,32 @@
 mod addresses;
 mod arguments;
 mod certificates;
-pub(crate) mod scrub;
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use basalt_cluster::peers::config::Cluster;
+use basalt_config::confirmation::{self, Doubt, Matter};
+use basalt_config::environment::Environment;
+use basalt_config::error::Refusal;
+use basalt_config::memory;
+use basalt_config::topology::this_node::Surroundings;
+use basalt_config::topology::{self, Place, Topology, capacity};
+use basalt_http::console::Site;
+use basalt_iam::users_file::{self, User};
+use basalt_s3::protocol::virtual_hosts::Domains;
+use basalt_settings::Adjustable;
+use basalt_store::ClassParity;
+use basalt_store::wrapping::WrappingKeys;
+use basalt_transport::certificates::{Authorities, Certificates};
+use basalt_wire::public_url::PublicUrl;
+use basalt_wire::trusted_proxies::TrustedProxies;
+
 use crate::cli::{Global, Server};
-use crate::cluster::Cluster;
-use crate::console::Site;
-use crate::credentials::sealing::Sealing;
+use crate::credentials::wrapping_keys::Sealing;
 use crate::credentials::{self, Credentials};
-use crate::doubt::{self, Doubt, Matter};
-use crate::environment::Environment;
-use crate::memory;
 use crate::node::Seat;
-use crate::node::upkeep::UploadRest;
-use crate::object::ClassParity;
-use crate::proxies::TrustedProxies;
-use crate::refusal::Refusal;
-use crate::s3::{Domains, PublicUrl};
-use crate::settings::Adjustable;
-use crate::tls::{Authorities, Certificates};
-use crate::topology::this_node::Surroundings;
-use crate::topology::{self, Place, Topology, capacity};
-use crate::users::{self, User};
-use crate::wrapping::WrappingKeys;
 use addresses::Addresses;
 
 /// The configuration before any drive is examined.
@@ -142,7 +142,7 @@ impl Settings {
     ) -> Result<Self, Refusal> {
         let mut warnings = Vec::new();
         let arguments = arguments::decide(server, environment, working_directory, &mut warnings);
-        let confirmed = doubt::confirmed(&server.confirm, environment)?;
+        let confirmed = confirmation::confirmed(&server.confirm, environment)?;
         let set_drives = topology::wanted_set_drives(environment.get("ERASURE_SET_DRIVE_COUNT"))?;
         let Addresses { listen, console, peers } = Addresses::decide(server, environment)?;
         let topology = Topology::parse(&arguments, set_drives, working_directory, listen.port())?;
@@ -241,7 +241,7 @@ fn other_users(
     environment: &Environment,
     root: Option<&Credentials>,
 ) -> Result<Vec<User>, Refusal> {
-    let users = users::from_environment(environment)?;
+    let users = users_file::from_environment(environment)?;
     match root.filter(|root| users.iter().any(|user| user.name == root.user)) {
         None => Ok(users),
         Some(root) => Err(Refusal::usage(
@@ -313,44 +313,6 @@ fn trusted_proxies(environment: &Environment) -> Result<TrustedProxies, Refusal>
             "write networks or addresses separated by commas: 10.0.0.0/8,192.0.2.1",
         )
     })
-}
-
-pub(crate) fn upload_rest(environment: &Environment) -> Result<UploadRest, Refusal> {
-    let given = |name: &str, default: Duration| match environment.get(name) {
-        None => Ok(default),
-        Some(variable) => parse_duration(variable.value).ok_or_else(|| {
-            Refusal::usage(
-                format!("{}={} is not valid", variable.name, variable.value),
-                "it is not a duration of a second or more",
-                "write numbers with units h, m and s: 24h, or 1h30m",
-            )
-        }),
-    };
-    let default = UploadRest::default();
-    Ok(UploadRest {
-        age: given("API_STALE_UPLOADS_EXPIRY", default.age)?,
-        interval: given("API_STALE_UPLOADS_CLEANUP_INTERVAL", default.interval)?,
-    })
-}
-
-/// Whole numbers, each with its unit: `1h30m`. At least a second, at most a hundred years.
-pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    let mut seconds = 0u64;
-    let mut rest = text.trim();
-    while !rest.is_empty() {
-        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, unit) = rest.split_at(digits);
-        let scale = match unit.chars().next()? {
-            'd' => 24 * 3600,
-            'h' => 3600,
-            'm' => 60,
-            's' => 1,
-            _ => return None,
-        };
-        seconds = seconds.checked_add(number.parse::<u64>().ok()?.checked_mul(scale)?)?;
-        rest = &unit[1..];
-    }
-    (1..=100 * 365 * 24 * 3600).contains(&seconds).then(|| Duration::from_secs(seconds))
 }
 
 fn warn_without_effect(server: &Server, environment: &Environment, warnings: &mut Vec<String>) {

@@ -6,7 +6,7 @@
 //! unit's environment file. It is never overwritten, and never created in /dev, where a reboot
 //! would lose it.
 
-pub mod sealing;
+pub mod wrapping_keys;
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
@@ -14,10 +14,10 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::encoding;
-use crate::environment::{self, Environment, Variable};
-use crate::node::drives::device;
-use crate::refusal::Refusal;
+use basalt_cluster::drives::device;
+use basalt_config::environment::{Environment, Variable, file};
+use basalt_config::error::Refusal;
+use basalt_wire::text_encoding;
 
 const USER_CHARACTERS_MIN: usize = 3;
 const SECRET_CHARACTERS_MIN: usize = 8;
@@ -234,11 +234,11 @@ fn file_beside(first_drive: &Path) -> PathBuf {
 }
 
 fn read_text(path: &Path) -> io::Result<String> {
-    encoding::decode(&fs::read(path)?).map_err(io::Error::other)
+    text_encoding::decode(&fs::read(path)?).map_err(io::Error::other)
 }
 
 fn parse(text: &[u8], path: &Path) -> Result<Credentials, String> {
-    let assignments = environment::file::assignments(text)?;
+    let assignments = file::assignments(text)?;
     let value = |name: &str, characters_min| {
         let found = assignments.iter().find(|(assigned, _)| assigned == name);
         let value = found.map(|(_, given)| given.text.clone());

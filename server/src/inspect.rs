@@ -9,17 +9,17 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::mpsc;
 
+use basalt_cluster::drives;
+use basalt_config::error::Refusal;
 use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::request::Digest;
 use basalt_engine::runtime::files::{DriveStorage, Growth};
 use basalt_engine::runtime::{GlommioRuntime, Options, start};
 use basalt_engine::seam::Storage;
 use basalt_engine::units::{Key, Keyspace};
+use basalt_store::{bucket, version};
 
 use crate::cli::Inspect;
-use crate::node::drives;
-use crate::object::{bucket, version};
-use crate::refusal::Refusal;
 
 /// Memory of the one core that reads.
 const ARENA_BYTES: u64 = 64 << 20;

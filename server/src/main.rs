@@ -5,12 +5,14 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{self, ExitCode};
 
+use basalt_cluster::shutdown::Ended;
+use basalt_config::environment::{Environment, file};
+use basalt_config::error::Refusal;
+use basalt_notify::logging;
 use basalt_server::cli::{Cli, Command, Global, Manual, Server};
 use basalt_server::config::Settings;
-use basalt_server::environment::{self, Environment};
-use basalt_server::node::{Ended, systemd};
-use basalt_server::refusal::Refusal;
-use basalt_server::{inspect, logging, manual, replace, start};
+use basalt_server::node::systemd;
+use basalt_server::{inspect, manual, replace, start};
 
 /// What one core frees was often taken by another (messages, records), and in all sizes: the system's
 /// allocator spends a sixth of a small GET on it.
@@ -51,7 +53,7 @@ fn run(cli: &Cli) -> Result<(), Refusal> {
         Command::Manual(Manual::Settings) => manual::print_settings(),
         Command::Manual(Manual::Pages { directory }) => manual::write_pages(directory)?,
         Command::CheckDefaults { files } => {
-            files.iter().try_for_each(|file| environment::file::check_for_systemd(file))?;
+            files.iter().try_for_each(|file| file::check_for_systemd(file))?;
         }
     }
     Ok(())

@@ -5,13 +5,13 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::Path;
 
+use basalt_config::catalog::{Section, Setting, Subsystem, subsystems};
+use basalt_config::environment::VARIABLES;
+use basalt_config::error::Refusal;
 use clap::{Arg, CommandFactory};
 use clap_complete::Shell;
 
 use crate::cli::{self, Cli};
-use crate::environment::VARIABLES;
-use crate::refusal::Refusal;
-use crate::settings::{Section, Setting, Subsystem, subsystems};
 
 const FLAGS: &str = "\
 # Settings

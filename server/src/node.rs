@@ -5,55 +5,17 @@
 //! stops accepting connections, lets requests finish and closes the drives.
 
 mod admission;
-mod alone;
-mod arranging;
-pub mod bay;
-pub mod comparison;
+mod bootstrap;
 mod console;
-mod door;
-pub mod drives;
-pub(crate) mod ending;
-mod errands;
-pub mod eviction;
-pub mod expiry;
-mod following;
-pub mod formation;
-mod forming;
-pub mod founding;
-pub(crate) mod frost;
-mod gather;
-pub mod growth;
-pub mod healing;
-pub mod host;
-mod hosts;
-mod lines;
+mod drives;
+mod layout;
+mod listener;
 mod memory;
-mod metrics;
-mod mounts;
-pub(crate) mod nodes;
-mod notice;
-pub mod orphans;
-pub(crate) mod overview;
-pub mod owners;
-mod peering;
-pub(crate) mod places;
-mod process;
-pub(crate) mod progress;
-pub mod purge;
-mod redundancy;
-mod reporter;
-mod secure;
+mod peer_service;
 mod services;
-pub mod silence;
-mod stopping;
-mod stream;
+mod settings;
+mod shutdown;
 pub mod systemd;
-#[cfg(test)]
-mod testing;
-pub mod upgrade;
-pub mod upkeep;
-pub mod vacancy;
-mod witness;
 
 use std::cell::RefCell;
 use std::io::ErrorKind;
@@ -62,40 +24,42 @@ use std::rc::Rc;
 use std::sync::{Arc, Barrier, Mutex, mpsc};
 use std::time::Duration;
 
+use basalt_admin::freeze::Frost;
+use basalt_admin::metrics::gather::{self, Gathering, Known, Question, Word};
+use basalt_admin::metrics::{Gauges, Pages};
+use basalt_admin::stream_source::Witness;
+use basalt_cluster::core_assignment;
+use basalt_cluster::drives::Drive;
+use basalt_cluster::format::{self, Plan};
+use basalt_cluster::health::{self, Look, Overview};
+use basalt_cluster::peers::config::Cluster;
+use basalt_cluster::peers::nodes::Nodes;
+use basalt_cluster::shutdown::{Ended, Ending};
+use basalt_cluster::supervisor::liveness::Silences;
+use basalt_cluster::workers::upgrade;
 use basalt_engine::Error;
 use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
 use basalt_engine::runtime::signals::Signals;
 use basalt_engine::runtime::spread::{Guest, Spread};
 use basalt_engine::runtime::{CoreId, GlommioRuntime, Options, start};
 use basalt_engine::seam::Spawn;
+use basalt_http::server;
 use basalt_net::cores::{CoreMailbox, Envelope, Owners};
 use basalt_net::link::frames_sent;
 use basalt_net::node::NodeIndex;
 use basalt_net::reach::Reach;
 use basalt_net::wire::handshake::Lane;
+use basalt_s3::stats;
+use basalt_settings::Adjustable;
+use basalt_store::{Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
+use basalt_transport::certificates::{Authorities, Certificates};
 use futures_util::future::{Either, join_all, select};
 
-use crate::cluster::Cluster;
-use crate::object::{ClassParity, Deployment, LOST_AFTER, PART_BYTES_MIN, Store};
-use crate::s3;
-use crate::settings::Adjustable;
-use crate::tls::{Authorities, Certificates};
-use door::Door;
-use drives::Drive;
-pub use ending::{Ended, Ending};
-use formation::Plan;
-use frost::Frost;
-use gather::{Gathering, Known, Question, Word};
-use hosts::{Adjusted, host, keep_up, open_hosts, own_hosts, serve};
-pub(crate) use metrics::Cycles;
-use metrics::{Gauges, Pages};
-use nodes::Nodes;
-use overview::{Look, Overview};
-use places::Places;
-use services::{CoreServer, NodePeers, for_peers, forward, peers, serve_s3};
-use silence::Silences;
-use stopping::{Stop, Stopping};
-use witness::Witness;
+use bootstrap::{distributed, drive_paths, standalone};
+use drives::{host, keep_up, open_hosts, own_hosts, serve};
+use listener::Door;
+use services::{for_peers, forward, peers, serve_s3};
+use shutdown::{Stop, Stopping};
 
 /// Messages that may wait for one core.
 const QUEUE_MESSAGES: usize = 16 * 1024;
@@ -145,7 +109,7 @@ pub struct NodeConfig {
     pub arena_bytes: u64,
     /// Of the index of each drive.
     pub index_bytes: u64,
-    pub settings: s3::Settings,
+    pub settings: server::Settings,
     /// Metrics may be read by anybody.
     pub public_metrics: bool,
     /// What can be changed while the node runs, as its environment has it.
@@ -163,7 +127,7 @@ pub enum StartFailure {
     #[error(transparent)]
     Cores(#[from] basalt_engine::runtime::StartError),
     #[error(transparent)]
-    Formation(#[from] formation::Refusal),
+    Formation(#[from] format::Refusal),
     #[error("drive {drive}: {error}")]
     Drive { drive: String, error: Error },
     #[error("cannot listen on {address}: {reason}")]
@@ -185,11 +149,15 @@ pub fn run(
     let ending = Ending::default();
     let cores = config.cores;
     let (outbox, inlets) = outbox::<Envelope>(cores, QUEUE_MESSAGES);
-    let (stops, stop_inlets) = stopping::queues(cores);
+    let (stops, stop_inlets) = shutdown::queues(cores);
     let (words, word_inlets) = gather::queues(cores);
-    let (looks, look_inlets) = overview::queues(cores);
-    let owners = owners::deal(&forming::nodes(&config, config.this()), config.this(), cores.into());
-    let spared = owners::spared(&owners, cores.into());
+    let (looks, look_inlets) = health::queues(cores);
+    let owners = core_assignment::deal(
+        &distributed::nodes(&config, config.this()),
+        config.this(),
+        cores.into(),
+    );
+    let spared = core_assignment::spared(&owners, cores.into());
     let (clients, client_inlets) = Spread::new(cores, &spared);
     let (peers, peer_inlets) = Spread::new(cores, &spared);
     let guests = client_inlets.into_iter().zip(peer_inlets);
@@ -287,11 +255,11 @@ fn form(
         let (config, signals, sender) = (Arc::clone(&config), Arc::clone(&signals), sender.clone());
         async move {
             let mut config = NodeConfig::clone(&config);
-            arranging::arrange(&runtime, &mut config).await;
+            drive_paths::arrange(&runtime, &mut config).await;
             let formed = match &config.cluster {
-                None => alone::form(&runtime, &config).await.map(Some),
+                None => standalone::form(&runtime, &config).await.map(Some),
                 Some(cluster) => {
-                    let agreeing = std::pin::pin!(forming::agree(&runtime, &config, cluster));
+                    let agreeing = std::pin::pin!(distributed::agree(&runtime, &config, cluster));
                     let told_to_stop = std::pin::pin!(signals.arrived(&runtime));
                     match select(agreeing, told_to_stop).await {
                         Either::Left((agreed, _)) => agreed.map(Some),
@@ -300,7 +268,7 @@ fn form(
                 }
             };
             let labelled = |plan: Plan| {
-                arranging::label(&mut config, plan.deployment);
+                drive_paths::label(&mut config, plan.deployment);
                 (config, plan)
             };
             // The receiver waits for exactly this.
@@ -337,7 +305,7 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
         lost_after: LOST_AFTER,
         admitted_bytes_max: shared.config.arena_bytes / 2,
     };
-    let places = Rc::new(Places::new(&shared.config));
+    let places = Rc::new(layout::of(&shared.config));
     let nodes = Nodes::new(&runtime, places.this, peers.clone());
     let gathering = Gathering::new(&runtime, shared.words.clone(), shared.config.cores);
     let witness = Witness::new(gathering.clone(), shared.plan.deployment, places.clone());
@@ -353,7 +321,13 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     let stopping = Stopping::new(&runtime, shared.stops.clone(), inlets.stop, shared.config.cores);
     let stopped = stopping.begun();
     let listeners = [shared.clients.clone(), shared.peers.clone()];
-    let pages = Pages::new(places.clone(), gathering.clone(), listeners, &shared.config);
+    let pages = Pages::new(
+        places.clone(),
+        gathering.clone(),
+        listeners,
+        shared.config.memory_bytes,
+        shared.config.settings.wrapping.master_key().is_some(),
+    );
     let gauges = Gauges::new(store.clone(), places.clone(), hosts.clone(), adjusted.clone());
     let overview = Overview::new(&runtime, places, nodes, inlets.looks);
     if core == CoreId(0) {
@@ -363,16 +337,16 @@ async fn core_main(runtime: GlommioRuntime, shared: Arc<Shared>) {
     }
     let seen = (overview.clone(), witness, frost);
     let server = serve_s3(&runtime, &shared, store.clone(), seen, pages);
-    hosts::follow_rules(server.clone(), &store, &shared, &adjusted);
+    drives::follow_rules(server.clone(), &store, &shared, &adjusted);
     let telling = systemd::tell_forever(gathering.clone(), overview.clone());
     let sampled = (gathering.clone(), overview.clone());
-    runtime.spawn(following::follow(store, overview, server.clone(), adjusted));
+    runtime.spawn(settings::follow(store, overview, server.clone(), adjusted));
     gathering.attach(inlets.words, {
         let (server, hosts, index_bytes_max) =
             (server.clone(), hosts.clone(), shared.config.index_bytes);
         let drives = move || hosts.values().filter_map(|host| host.drive()).collect::<Vec<_>>();
         move |question| match question {
-            Question::Counts => Known::Counts(Box::new(s3::Counts {
+            Question::Counts => Known::Counts(Box::new(stats::Counts {
                 drive_requests: mailbox.asked(),
                 frames: frames_sent(),
                 core_messages: basalt_net::cores::messages_received(),
@@ -447,5 +421,5 @@ fn open_door<F: Future<Output = ()> + Clone + 'static>(
 async fn await_signal(runtime: &GlommioRuntime, shared: &Shared) {
     shared.signals.arrived(runtime).await;
     tracing::info!("stopping: waiting for requests in flight");
-    stopping::tell_all(&shared.stops, shared.config.cores, Stop::Begun);
+    shutdown::tell_all(&shared.stops, shared.config.cores, Stop::Begun);
 }

@@ -9,10 +9,11 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
+use basalt_cluster::drives::device::{self, Device};
+use basalt_cluster::drives::{self, Fault, GIVEN_UP_FILE};
+use basalt_config::error::Refusal;
+
 use crate::cli::Replace;
-use crate::node::drives::device::{self, Device};
-use crate::node::drives::{self, Fault, GIVEN_UP_FILE};
-use crate::refusal::Refusal;
 
 pub fn run(replace: &Replace) -> Result<(), Refusal> {
     // All or none: the operator sees what is wrong before anything is filled.

@@ -4,23 +4,28 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use basalt_cluster::drives::{self, Drive, unmounted};
+use basalt_cluster::format::{Occasion, Refusal as FormationRefusal};
+use basalt_cluster::peers::config::{Cluster, peer_key, topology_hash};
+use basalt_cluster::shutdown::Ended;
+use basalt_config::error::Refusal;
+use basalt_config::parse::understood;
+use basalt_config::topology::this_node::{self, Listening};
+use basalt_config::topology::{Place, Topology};
+use basalt_config::{confirmation, memory};
 use basalt_engine::Error;
 use basalt_engine::runtime::{Options, StartError};
+use basalt_http::server;
 use basalt_net::node::NodeIndex;
 use basalt_net::wire::handshake::Versions;
+use basalt_s3::auth::users;
+use basalt_s3::limits::{spool, throttle, timeouts};
+use basalt_settings::Basis;
 use sha2::{Digest, Sha256};
 
-use crate::cluster::{Cluster, peer_key, topology_hash};
 use crate::config::{ServerConfig, Settings};
-use crate::node::drives::{self, Drive};
-use crate::node::formation::{Occasion, Refusal as FormationRefusal};
-use crate::node::{self, Ended, NodeConfig, Seat, StartFailure};
-use crate::refusal::Refusal;
-use crate::settings::Basis;
-use crate::settings::adjustable::understood;
-use crate::topology::this_node::{self, Listening};
-use crate::topology::{Place, Topology};
-use crate::{banner, credentials, doubt, memory, s3};
+use crate::node::{self, NodeConfig, Seat, StartFailure};
+use crate::{banner, credentials};
 
 /// Identifies this node, examines its drives and resolves the root credentials. Logs any warnings.
 pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
@@ -34,9 +39,9 @@ pub fn prepare(settings: Settings) -> Result<ServerConfig, Refusal> {
     let is_first_start = drives::is_first_start(&paths);
     let mut doubts = settings.doubts;
     if is_first_start {
-        doubts.extend(drives::unmounted::doubt(&paths));
+        doubts.extend(unmounted::doubt(&paths));
     }
-    for warning in doubt::weigh(doubts, &settings.confirmed, is_first_start)? {
+    for warning in confirmation::weigh(doubts, &settings.confirmed, is_first_start)? {
         tracing::warn!("{warning}");
     }
     let mut examination = drives::examine(&paths, settings.allow_buffered)?;
@@ -134,8 +139,11 @@ fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
         connections_bytes: memory.connections_bytes(),
         arena_bytes: memory.arena_bytes,
         index_bytes: memory.index_bytes,
-        settings: s3::Settings {
-            credentials: s3::Credentials::new(&config.credentials.user, &config.credentials.secret),
+        settings: server::Settings {
+            credentials: users::Credentials::new(
+                &config.credentials.user,
+                &config.credentials.secret,
+            ),
             wrapping: config.wrapping.clone(),
             basis: Arc::new(basis),
             users: config.users.clone(),
@@ -143,10 +151,12 @@ fn node_config(config: &ServerConfig, memory: memory::Budget) -> NodeConfig {
             takes_version_2: config.takes_version_2,
             scheme: config.scheme(),
             host_id: host_id(),
-            patience: s3::Patience::default(),
+            patience: timeouts::Patience::default(),
             request_bytes: memory.request_bytes(),
-            spool: s3::Spool::default(),
-            throttle: s3::Throttle::new(config.cluster.as_ref().map_or(1, |all| all.nodes.len())),
+            spool: spool::Spool::default(),
+            throttle: throttle::Throttle::new(
+                config.cluster.as_ref().map_or(1, |all| all.nodes.len()),
+            ),
             domains: config.domains.clone(),
             trusted_proxies: config.trusted_proxies.clone(),
             public_url: config.public_url.clone(),

@@ -1,11 +1,11 @@
 //! Tests the assignment of a node's paths to drive positions, for every combination of path
 //! contents.
 
+use basalt_cluster::format::arrangement::{Move, moves};
+use basalt_cluster::format::{Found, Identity};
 use basalt_engine::request::{Member, SetMap};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
-use basalt_server::node::formation::arrangement::{Move, moves};
-use basalt_server::node::formation::{Found, Identity};
 
 /// The drive that was formatted for seat `number`, of two sets of two.
 fn identity(number: u8) -> Identity {

@@ -19,13 +19,14 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use basalt_engine::superblock::MAGIC;
 use basalt_engine::units::{BLOCK_BYTES, Key};
 use basalt_engine::veil::{Veil, veiled_keys};
-use basalt_server::admin::sealed::seal;
-use basalt_server::wrapping::WrappingKeys;
+use basalt_store::wrapping::WrappingKeys;
+use basalt_wire::admin::encryption::seal;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use rustix::fs::{SeekFrom, seek};
+
 use client::{Client, SECRET, USER};
 use process::{Running, Variables, free_ports};
-use rustix::fs::{SeekFrom, seek};
 
 const DRIVES: [&str; 4] = ["d1", "d2", "d3", "d4"];
 /// What the first key of secrets, and the key of objects, are bound to.

@@ -9,11 +9,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use std::{env, fs, thread};
 
+use basalt_config::environment::Environment;
 use basalt_net::wire::handshake::Versions;
+use basalt_notify::logging;
 use basalt_server::cli::{self, Cli};
 use basalt_server::config::Settings;
-use basalt_server::environment::Environment;
-use basalt_server::{logging, start};
+use basalt_server::start;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use basalt_engine::seam::Clock;
-use basalt_server::object::{Condition, Deletion, Error, Exempt, Versioning};
+use basalt_store::{Condition, Deletion, Error, Exempt, Versioning};
 use basalt_tests::world::fleet;
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
 use bytes::Bytes;

@@ -5,13 +5,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::workers::healing::Healer;
+use basalt_cluster::workers::maintenance::Seats;
 use basalt_engine::drive::Drive;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
 use basalt_engine::units::SetIndex;
-use basalt_server::node::healing::Healer;
-use basalt_server::node::upkeep::Seats;
-use basalt_server::object::Deletion;
+use basalt_store::Deletion;
 use basalt_tests::world::fleet;
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
 use bytes::Bytes;

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::workers::eviction::Limits;
 use basalt_engine::Error;
 use basalt_engine::drive::inspect::Inspection;
 use basalt_engine::format::Extent;
@@ -11,8 +12,7 @@ use basalt_engine::request::Reply;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimDisk;
 use basalt_engine::units::{BlockIndex, DriveIndex, SetIndex};
-use basalt_server::node::eviction::Limits;
-use basalt_server::object::Deletion;
+use basalt_store::Deletion;
 use basalt_tests::world::fleet;
 use basalt_tests::world::inspect::{unrest, verify_indexes};
 use basalt_tests::world::mailbox::{SimHost, Tamper};

@@ -9,7 +9,7 @@ use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Spawn;
 use basalt_engine::sim::{Latency, SimDisk, WallSkew};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
-use basalt_server::object::Error;
+use basalt_store::Error;
 use basalt_tests::world::fleet;
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};

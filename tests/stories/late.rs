@@ -9,8 +9,8 @@ use std::time::Duration;
 use basalt_engine::generation::has_expired;
 use basalt_engine::request::{Member, Reply, Request};
 use basalt_engine::units::{DriveIndex, Keyspace, PayloadId, SetIndex};
-use basalt_server::object::error::SourceError;
-use basalt_server::object::{
+use basalt_store::error::SourceError;
+use basalt_store::{
     Checksum, Condition, Deletion, Error, Exempt, NewUpload, Put, Source, StorageClass, Sums,
     Versioning,
 };

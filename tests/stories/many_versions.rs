@@ -8,11 +8,11 @@ use std::time::Duration;
 use basalt_engine::record::GivenId;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, SetIndex};
-use basalt_server::lifecycle::{Noncurrent, Rule, Rules};
-use basalt_server::object::{
+use basalt_store::rules::lifecycle::{Noncurrent, Rule, Rules};
+use basalt_store::rules::replication::{self, TargetId, Targets};
+use basalt_store::{
     Condition, Deletion, Exempt, ListVersions, ListedVersion, Original, Pass, Versioning,
 };
-use basalt_server::replication::{self, TargetId, Targets};
 use basalt_tests::world::mailbox::{SimHost, Tamper};
 use basalt_tests::world::node::Growth;
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};

@@ -5,10 +5,8 @@ use std::time::Duration;
 use basalt_engine::generation::has_expired;
 use basalt_engine::seam::Spawn;
 use basalt_engine::units::SetIndex;
-use basalt_server::object::error::SourceError;
-use basalt_server::object::{
-    Checksum, Condition, Deletion, NewUpload, Put, Source, StorageClass, Sums,
-};
+use basalt_store::error::SourceError;
+use basalt_store::{Checksum, Condition, Deletion, NewUpload, Put, Source, StorageClass, Sums};
 use basalt_tests::world::mailbox::Wire;
 use basalt_tests::world::story::{BUCKET, Setting, Story, tell};
 use bytes::Bytes;

@@ -4,13 +4,13 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::workers::purge::PAUSE;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Keyspace, SetIndex};
-use basalt_server::node::purge::PAUSE;
-use basalt_server::object::error::SourceError;
-use basalt_server::object::repair::schedule::Schedule;
-use basalt_server::object::repair::watermark::Watermark;
-use basalt_server::object::{
+use basalt_store::error::SourceError;
+use basalt_store::repair::schedule::Schedule;
+use basalt_store::repair::watermark::Watermark;
+use basalt_store::{
     Checksum, Claims, Condition, Deletion, Error, Exempt, NewUpload, PartName, Put, Source,
     StorageClass, Sums, VersionName, Versioning,
 };

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::DriveIndex;
-use basalt_server::object::error::SourceError;
-use basalt_server::object::{
+use basalt_store::error::SourceError;
+use basalt_store::{
     Body, Checksum, Claims, Condition, NewUpload, ObjectInfo, PartName, Put, Source, Span,
     StorageClass, Sums,
 };

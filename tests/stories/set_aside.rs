@@ -8,8 +8,8 @@ use std::time::Duration;
 use basalt_engine::Error as DriveError;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
-use basalt_server::lifecycle::{Expiration, Rule, Rules, Transition, When};
-use basalt_server::object::{
+use basalt_store::rules::lifecycle::{Expiration, Rule, Rules, Transition, When};
+use basalt_store::{
     Exempt, List, ListUploads, Listed, ListedUpload, NewUpload, Pass, TierSweep, Trip, Versioning,
 };
 use basalt_tests::world::mailbox::{SimHost, Tamper};

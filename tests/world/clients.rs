@@ -14,16 +14,17 @@ use std::time::Duration;
 use basalt_engine::record::Etag;
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
-use basalt_server::object::{Body, Condition, Deletion, Error, Put, Span, StorageClass, Written};
+use basalt_store::{Body, Condition, Deletion, Error, Put, Span, StorageClass, Written};
 use bytes::{Bytes, BytesMut};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
 use self::bodies::{QUICK, Sent, body, md5, span};
-pub use self::shared::{Name, Shared, Weights, Workload};
 use super::history::{Need, Value};
 use super::node::SimStore;
 use super::versions::KEEPS;
+
+pub use self::shared::{Name, Shared, Weights, Workload};
 
 /// No request takes longer, whatever the drives do, but for what its client takes.
 const REQUEST_MAX: Duration = Duration::from_secs(400);
@@ -312,7 +313,7 @@ impl Client {
                     return Ok((info.etag.to_string(), info.size, None));
                 }
                 let mut asked = None;
-                let select = |info: &basalt_server::object::ObjectInfo| {
+                let select = |info: &basalt_store::ObjectInfo| {
                     asked = Some(span(info.size, draw));
                     asked
                 };
@@ -483,7 +484,7 @@ impl Client {
                             ) => {}
                             Err(error) => panic!("after the storm, {name:?} answers {error}"),
                         }
-                        let select = |info: &basalt_server::object::ObjectInfo| {
+                        let select = |info: &basalt_store::ObjectInfo| {
                             Some(Span { start: 0, end: info.size })
                         };
                         let found = store.get(bucket_name, &name, None, select).await;

@@ -5,6 +5,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::format::{Found, Identity};
 use basalt_engine::Error;
 use basalt_engine::drive::Drive;
 use basalt_engine::drive::inspect::Inspection;
@@ -16,15 +17,15 @@ use basalt_engine::sim::{Prng, SimDisk, SimRuntime, Simulation};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::{BLOCK_BYTES, DriveIndex, SetIndex};
 use basalt_net::quorum::Quorums;
-use basalt_server::node::formation::{Found, Identity};
-use basalt_server::object::repair::watermark::Watermark;
+use basalt_store::repair::watermark::Watermark;
 
 use super::clients::Shared;
 use super::fleet::{self, Fleet, Spread};
 use super::mailbox::{SimHost, Wire, Wires};
 use super::nemesis::{Fault, Nemesis};
 use super::node::Machine;
-use super::{Options, client, come_to_rest, inspect, machine, make_buckets};
+use super::rest::come_to_rest;
+use super::{Options, client, inspect, machine, make_buckets};
 
 /// Within this everything has to be whole again: a pass of the scrub, a comparison, and settling.
 const WHOLE_AFTER: Duration = Duration::from_secs(180);

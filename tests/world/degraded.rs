@@ -5,21 +5,20 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::workers::purge::PAUSE;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{Prng, SimDisk};
 use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex};
 use basalt_net::quorum::Quorums;
-use basalt_server::node::purge::PAUSE;
-use basalt_server::object::{Deletion, Error};
+use basalt_store::{Deletion, Error};
 use bytes::Bytes;
 
 use super::mailbox::{Tamper, Wire};
 use super::nemesis::Nemesis;
+use super::rest::come_to_rest;
 use super::story::{BUCKET, Story};
-use super::{
-    LINKS_STAND, Options, REST_MAX, Ran, client, come_to_rest, fleet, make_buckets, run_script,
-};
+use super::{LINKS_STAND, Options, REST_MAX, Ran, client, fleet, make_buckets, run_script};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SET: SetIndex = SetIndex(0);
@@ -78,7 +77,7 @@ fn options(scenario: Scenario, prng: &mut Prng) -> Options {
     options.shape(nodes, 1, drives, drives as u8 / 2);
     (options.wire, options.slow_disks) = (Wire::sound(), false);
     options.purge_pause = Some(PAUSE);
-    options.lost_after = basalt_server::object::LOST_AFTER;
+    options.lost_after = basalt_store::LOST_AFTER;
     let workload = &mut options.workload;
     (workload.clients, workload.keys, workload.bytes_max) = (3, 10, 20_000);
     (workload.pause, workload.reduced_redundancy) = (SECOND, false);

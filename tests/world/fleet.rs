@@ -5,11 +5,11 @@ use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::format::initialize::Ground;
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::{SimDisk, SimRuntime};
 use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
 use basalt_net::node::NodeIndex;
-use basalt_server::node::founding::Ground;
 
 use super::clients::Shared;
 use super::mailbox::Hosts;

@@ -11,6 +11,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::format::Found;
+use basalt_cluster::supervisor::Host;
 use basalt_engine::Error;
 use basalt_engine::request::{Reply, Request};
 use basalt_engine::seam::Spawn;
@@ -18,8 +20,6 @@ use basalt_engine::sim::SimRuntime;
 use basalt_engine::units::{DriveIndex, SetIndex};
 use basalt_net::mailbox::{Answers, Mailbox, Replies};
 use basalt_net::node::NodeIndex;
-use basalt_server::node::formation::Found;
-use basalt_server::node::host::Host;
 
 use super::fleet::Fleet;
 use super::network::{Delays, NotSent};

@@ -5,6 +5,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::core_assignment;
+use basalt_cluster::format::{Plan, Refusal, Step};
+use basalt_cluster::supervisor::liveness::Silences;
+use basalt_cluster::supervisor::{Host, Sizes};
+use basalt_cluster::workers::maintenance::{self, Seats};
+use basalt_cluster::workers::{comparison, eviction, healing, orphans, purge, rebalance, upgrade};
+use basalt_config::pacing::UploadRest;
 use basalt_engine::drive::Pace;
 use basalt_engine::request::SetMap;
 use basalt_engine::seam::{Clock, Spawn};
@@ -15,19 +22,12 @@ use basalt_net::node::NodeIndex;
 use basalt_net::quorum::Quorums;
 use basalt_net::reach::Reach;
 use basalt_net::wire::handshake::Lane;
-use basalt_server::node::formation::{Plan, Refusal, Step};
-use basalt_server::node::growth;
-use basalt_server::node::host::{Host, Sizes};
-use basalt_server::node::silence::Silences;
-use basalt_server::node::upkeep::{self, Seats, UploadRest};
-use basalt_server::node::{comparison, eviction, healing, orphans, owners, purge, upgrade};
-use basalt_server::object::{ClassParity, Deployment, Store};
+use basalt_store::{ClassParity, Deployment, Store};
 
 use super::fleet::Process;
 use super::mailbox::{Hosts, SimHost, SimMailbox, Wires};
-use super::peering;
 use super::place::{Place, SimBay};
-use super::start;
+use super::{peering, start};
 
 pub type SimStore = Store;
 
@@ -145,7 +145,7 @@ impl Node {
         cores.iter().for_each(|core| core.set_wall(machine.skews[number]));
         let nodes = |set| machine.wires.fleet.seats.of_set(SetIndex(set as u16));
         let nodes: Vec<_> = (0..machine.places.len()).map(nodes).collect();
-        let owners = owners::deal(&nodes, NodeIndex(number as u16), cores.len());
+        let owners = core_assignment::deal(&nodes, NodeIndex(number as u16), cores.len());
         let mut hosts = BTreeMap::new();
         for (set, position) in machine.seats_of(number) {
             let owner = cores[core_of(&owners, set, position)].clone();
@@ -195,7 +195,9 @@ impl Node {
             let cores = cores_among(&owners[usize::from(set.0)]);
             if cores.len() > 1 {
                 for store in cores.iter().map(|core| &self.stores[usize::from(core.0)]) {
-                    store.runtime().spawn(upkeep::follow_map_forever(store.for_records(), set));
+                    store
+                        .runtime()
+                        .spawn(maintenance::follow_map_forever(store.for_records(), set));
                 }
             }
             let core = usize::from(cores[0].0);
@@ -204,7 +206,7 @@ impl Node {
             let (core, store) = (&self.cores[core], self.stores[core].for_records());
             core.spawn(healing::heal_forever(store.clone(), set, seats.clone()));
             core.spawn(orphans::sweep_forever(store.clone(), set, seats.clone()));
-            core.spawn(upkeep::release_relocated_forever(store.clone(), set, seats.clone()));
+            core.spawn(maintenance::release_relocated_forever(store.clone(), set, seats.clone()));
             if machine.mends {
                 let (store, seats) = (store.clone(), seats.clone());
                 core.spawn(comparison::compare_forever(
@@ -225,12 +227,12 @@ impl Node {
             }
             if let Some(rest) = machine.upload_rest {
                 let (store, seats) = (store.clone(), seats.clone());
-                core.spawn(upkeep::sweep_uploads_forever(store, set, seats, move || rest));
+                core.spawn(maintenance::sweep_uploads_forever(store, set, seats, move || rest));
             }
             let (clock, after) = (core.clone(), machine.growth.after);
             core.spawn(async move {
                 clock.sleep(after).await;
-                growth::grow_forever(store, set, seats).await;
+                rebalance::grow_forever(store, set, seats).await;
             });
         }
         let silences = Silences::default();

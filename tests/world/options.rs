@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use basalt_cluster::workers::eviction::Limits;
 use basalt_engine::sim::{Prng, WallSkew};
-use basalt_server::node::eviction::Limits;
 
 use super::clients::{Weights, Workload};
 use super::mailbox::Wire;

@@ -7,12 +7,12 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use basalt_cluster::format::{Found, Identity};
+use basalt_cluster::supervisor::Bay;
 use basalt_engine::Error;
 use basalt_engine::sim::{Latency, SimDisk, SimRuntime, SimStorage};
 use basalt_engine::superblock::Copies;
 use basalt_engine::units::{BlockCount, DriveIndex};
-use basalt_server::node::formation::{Found, Identity};
-use basalt_server::node::host::Bay;
 
 /// What one drive's place holds.
 pub struct Place {

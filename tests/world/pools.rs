@@ -9,13 +9,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::format::{Found, Identity};
+use basalt_cluster::supervisor::Bay;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimRuntime, Simulation};
 use basalt_engine::superblock::SetCount;
 use basalt_engine::units::DriveId;
 use basalt_net::quorum::Quorums;
-use basalt_server::node::formation::{Found, Identity};
-use basalt_server::node::host::Bay;
 
 use super::clients::Shared;
 use super::nemesis::Nemesis;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Spawn};
 use basalt_engine::sim::SimRuntime;
-use basalt_server::object::{Condition, Deletion, Error, Put, StorageClass};
+use basalt_store::{Condition, Deletion, Error, Put, StorageClass};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};

@@ -11,19 +11,17 @@ use std::time::Duration;
 
 use basalt_engine::seam::{Clock, Moment, Spawn};
 use basalt_engine::sim::{Prng, SimRuntime};
-use basalt_server::environment::Environment;
-use basalt_server::identity::{
-    AccessKey, Group, Identities, Kept, NamedPolicy, Rights, Secret, Subject, User,
+use basalt_iam::identity::{
+    AccessKey, Group, Identities, Kept, NamedPolicy, Rights, Subject, User,
 };
-use basalt_server::policy::{Action, Caller, Question, Resource, Verdict, decide};
-use basalt_server::settings::Basis;
-use basalt_server::wrapping::WrappingKeys;
+use basalt_iam::policy::{Action, Caller, Question, Resource, Verdict, decide};
+use basalt_store::wrapping::WrappingKeys;
+use basalt_wire::secret::Secret;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 
 use super::clients::Shared;
 use super::fleet;
-use super::mailbox::SimMailbox;
 use super::node::{Machine, Node};
 use super::story::{Setting, Story, tell};
 
@@ -152,8 +150,7 @@ impl Door {
         if !is_same {
             let known = |store: &super::node::SimStore| {
                 let wrapping = WrappingKeys::new([7; 32], Vec::new());
-                let basis = Basis::new(vec![DRIVES], Environment::default());
-                Identities::new(store.clone(), "root", Rc::default(), wrapping, Arc::new(basis))
+                Identities::new(store.clone(), "root", Rc::default(), wrapping, Arc::default())
             };
             let known = node.stores.iter().map(known).collect();
             lives.insert(node.number, (node.clone(), known));

@@ -1,11 +1,14 @@
 //! How a simulated node starts, as docs/internals/cluster.md tells it: it looks at its own drives, asks the other
 //! nodes what stands at their seats, and waits, forms the deployment, or goes on. What is
-//! decided is [`formation`]'s, and what a node lets the founder do [`founding`](basalt_server::node::founding)'s.
+//! decided is `basalt_cluster::format`'s, and what a node lets the founder do `basalt_cluster::format::initialize`'s.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::format::initialize::{Declined, Ticket};
+use basalt_cluster::format::{self, Decision, Found, Plan, Refusal};
+use basalt_cluster::supervisor::{Bay, Host};
 use basalt_engine::request::SetMap;
 use basalt_engine::seam::{Clock, Random, Spawn};
 use basalt_engine::superblock::SetCount;
@@ -14,9 +17,6 @@ use basalt_net::node::NodeIndex;
 use basalt_net::reach::Reach;
 use basalt_net::wire::handshake::Lane;
 use basalt_net::wire::message::{Call, CallAnswer, SeatFound};
-use basalt_server::node::formation::{self, Decision, Found, Plan, Refusal};
-use basalt_server::node::founding::{Declined, Ticket};
-use basalt_server::node::host::{Bay, Host};
 use futures_channel::oneshot;
 use futures_util::future::{Either, join_all, select};
 
@@ -100,7 +100,7 @@ impl Starting {
         let sets = (0..machine.places.len()).map(|set| SetIndex(set as u16));
         let nodes: Vec<_> = sets.map(|set| seats.of_set(set)).collect();
         let this = NodeIndex(self.here as u16);
-        formation::decide(&found, &nodes, this, || self.process.group.random_u128())
+        format::decide(&found, &nodes, this, || self.process.group.random_u128())
     }
 
     /// Forms the sets that the plan wants formed.

@@ -5,13 +5,13 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_cluster::supervisor::Sizes;
+use basalt_cluster::workers::eviction::Limits;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Latency, SimRuntime, Simulation, WallSkew};
 use basalt_net::quorum::Quorums;
-use basalt_server::node::eviction::Limits;
-use basalt_server::node::host::Sizes;
-use basalt_server::object::error::SourceError;
-use basalt_server::object::{
+use basalt_store::error::SourceError;
+use basalt_store::{
     Body, Checksum, Claims, Condition, NewUpload, PartName, Put, Source, Span, StorageClass, Sums,
 };
 use bytes::Bytes;
@@ -59,7 +59,7 @@ impl Default for Setting {
             segments: 100,
             latency: Latency::default(),
             lost_after: Duration::from_secs(6 * 3600),
-            purge_pause: Some(basalt_server::node::purge::PAUSE),
+            purge_pause: Some(basalt_cluster::workers::purge::PAUSE),
             eviction: Limits::default(),
             tamper: None,
             growth: Growth::default(),
@@ -110,7 +110,7 @@ pub fn tell<T: 'static>(
         quorums: Quorums::of,
         frames: setting.frames,
         mends: true,
-        compare_interval: basalt_server::node::comparison::INTERVAL,
+        compare_interval: basalt_cluster::workers::comparison::INTERVAL,
         purge_pause: setting.purge_pause,
         eviction: setting.eviction,
         lost_after: setting.lost_after,
@@ -201,8 +201,7 @@ impl Story {
         bytes: usize,
     ) -> Result<(), String> {
         let key = Bytes::copy_from_slice(key.as_bytes());
-        let whole =
-            |info: &basalt_server::object::ObjectInfo| Some(Span { start: 0, end: info.size });
+        let whole = |info: &basalt_store::ObjectInfo| Some(Span { start: 0, end: info.size });
         let got = store.get(BUCKET, &key, None, whole).await;
         let (_, object) = got.map_err(|error| format!("GET: {error}"))?;
         let mut object = object.ok_or("no body")?;

@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use basalt_engine::seam::{Clock, Moment};
-use basalt_server::object::{
+use basalt_store::{
     Body, Condition, Deletion, Error, Exempt, ListVersions, ListedVersion, Span, VersionName,
     Versioning,
 };
@@ -242,9 +242,8 @@ impl Client {
         let name = key.clone();
         let (start, answer) = self
             .ask(move |store| async move {
-                let select = |info: &basalt_server::object::ObjectInfo| {
-                    Some(Span { start: 0, end: info.size })
-                };
+                let select =
+                    |info: &basalt_store::ObjectInfo| Some(Span { start: 0, end: info.size });
                 let bucket = BUCKETS[KEEPS];
                 let (info, body) = match store.get(bucket, &name, Some(version), select).await {
                     Ok((info, body)) => (info, body.expect("a span was asked for")),

@@ -172,7 +172,8 @@ fn combine<V: Vector, const N: usize>(
 mod x86 {
     use std::arch::x86_64::*;
 
-    use super::{Block, ByteMap, Term, Vector, combine};
+    use super::{Block, Term, Vector, combine};
+    use crate::codec::field::ByteMap;
 
     /// What a drive has read is in no cache, and the processor does not follow so many pieces by itself.
     const PREFETCH_BYTES: usize = 512;
@@ -222,7 +223,8 @@ mod x86 {
 mod arm {
     use std::arch::aarch64::{uint8x16_t, vandq_u8, vdupq_n_u8, veorq_u8, vqtbl1q_u8, vshrq_n_u8};
 
-    use super::{Block, ByteMap, Term, Vector, combine};
+    use super::{Block, Term, Vector, combine};
+    use crate::codec::field::ByteMap;
 
     vector!(uint8x16_t, 16);
 

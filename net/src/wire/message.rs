@@ -7,7 +7,7 @@
 //! a whole body in memory. Payload follows the body: each request or reply states its number of
 //! blocks, in frame order.
 
-mod call;
+pub mod call;
 mod parts;
 mod reply;
 mod request;

@@ -3,9 +3,10 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 
+use basalt_config::environment::Environment;
+use basalt_config::error::Refusal;
+
 use crate::cli::Server;
-use crate::environment::Environment;
-use crate::refusal::Refusal;
 
 const DEFAULT_ADDRESS: &str = ":9000";
 

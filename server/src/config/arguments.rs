@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use basalt_cluster::drives::DATA_FILE;
+use basalt_config::confirmation::{Doubt, Matter};
+use basalt_config::environment::Environment;
+use basalt_config::error::Refusal;
+use basalt_config::topology::ellipses::Pattern;
+use basalt_config::topology::{Pool, Topology};
+
 use crate::cli::Server;
-use crate::doubt::{Doubt, Matter};
-use crate::environment::Environment;
-use crate::node::drives::DATA_FILE;
-use crate::refusal::Refusal;
-use crate::topology::ellipses::Pattern;
-use crate::topology::{Pool, Topology};
 
 /// Takes the drives from the environment if it names any, otherwise from the command line. A
 /// systemd service with no drives, and no environment file that should list them, uses its state

@@ -5,11 +5,11 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::doubt::{Doubt, Matter};
-use crate::refusal::Refusal;
-use crate::tls::{AUTHORITIES, Authorities, Certificates};
-use crate::topology::Topology;
-use crate::topology::node_address::Scheme;
+use basalt_config::confirmation::{Doubt, Matter};
+use basalt_config::error::Refusal;
+use basalt_config::topology::Topology;
+use basalt_config::topology::node_address::Scheme;
+use basalt_transport::certificates::{AUTHORITIES, Authorities, Certificates};
 
 /// Files of a directory that a message names.
 const NAMES_SHOWN: usize = 6;

@@ -1,9 +1,11 @@
+use basalt_cluster::drives::{Drive, State, Terms};
+use basalt_config::topology::capacity;
+use basalt_net::node::NodeIndex;
+use basalt_wire::allowed_origins::Origins;
+
 use super::*;
 use crate::cli::{Cli, Command};
-use crate::node::drives::{Drive, State, Terms};
-use crate::s3::Origins;
 use crate::start::seats;
-use basalt_net::node::NodeIndex;
 
 fn decide(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Settings, Refusal> {
     let arguments = ["basalt", "server"].into_iter().chain(arguments.iter().copied());

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use basalt_config::topology::capacity;
 use basalt_engine::drive::inspect::{Batch, Checkpoint, SegmentUse, Verified};
 use basalt_engine::format::Stored;
 use basalt_engine::index::Place;
@@ -11,8 +12,6 @@ use basalt_engine::superblock::Superblock;
 use basalt_engine::units::{Incarnation, Key, Keyspace, PayloadId};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-
-use crate::topology::capacity;
 
 pub(super) fn superblock(superblock: &Superblock, whole_copies: usize) -> String {
     let mut out = String::new();

@@ -9,9 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use basalt_wire::client_address::ClientAddress;
 use futures_channel::oneshot;
-
-use crate::client_address::ClientAddress;
 
 /// What a connection takes beside the buffers that [`super::memory::Allowance`] grants.
 const CONNECTION_BYTES: u64 = 32 << 10;

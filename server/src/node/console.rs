@@ -5,16 +5,16 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 
+use basalt_admin::metrics::gather::Gathering;
+use basalt_cluster::health::Overview;
 use basalt_engine::runtime::GlommioRuntime;
 use basalt_engine::runtime::net::Listener;
 use basalt_engine::seam::{Clock, Spawn};
+use basalt_http::console::Site;
+use basalt_http::console::history::{INTERVAL, Sample};
+use basalt_http::server::Console;
 
-use super::door::Door;
-use super::gather::Gathering;
-use super::overview::Overview;
-use crate::console::Site;
-use crate::console::history::{INTERVAL, Sample};
-use crate::s3::Console;
+use super::listener::Door;
 
 pub(super) fn open<F: Future<Output = ()> + Clone + 'static>(
     runtime: &GlommioRuntime,

@@ -1,13 +1,12 @@
-//! Enforces the memory budget ([`crate::memory`]) where clients control demand. A core's connection
+//! Enforces the memory budget (`basalt_config::memory`) where clients control demand. A core's connection
 //! buffers share an allowance, and the node logs when the process exceeds its budget.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use basalt_admin::metrics::process;
 use basalt_engine::seam::Clock;
-
-use super::process;
 
 /// Of a connection. Measured: smaller buffers cost reads, larger ones page faults and waiting neighbours. The least
 /// one holds the longest head.

@@ -2,32 +2,35 @@
 
 use std::rc::Rc;
 
+use basalt_admin::freeze::Frost;
+use basalt_admin::metrics::{self, Pages};
+use basalt_admin::monitoring;
+use basalt_admin::status::Admin;
+use basalt_admin::stream_source::Witness;
+use basalt_cluster::health::{self, Overview};
+use basalt_cluster::peers::config::Cluster;
+use basalt_cluster::peers::connection::{self, NodeDial, NodePeers};
+use basalt_cluster::peers::nodes::Nodes;
+use basalt_cluster::shutdown::Ended;
 use basalt_engine::runtime::{CoreId, GlommioRuntime};
 use basalt_engine::seam::Spawn;
+use basalt_http::server::{self, Server};
 use basalt_net::cores::{CoreMailbox, Forward};
 use basalt_net::peers::Peers;
+use basalt_notify::webhook::Part;
+use basalt_store::Store;
+use basalt_transport::{http_transport, tcp_dialer};
 use futures_util::FutureExt;
 
-use super::door::ForPeers;
-use super::frost::Frost;
-use super::metrics::Pages;
-use super::nodes::Nodes;
-use super::overview::Overview;
-use super::peering::{self, NodeDial, Serving};
-use super::witness::Witness;
-use super::{Ended, Shared, errands, forming, lines};
-use crate::admin::Admin;
-use crate::cluster::Cluster;
-use crate::object::Store;
-use crate::s3;
-use crate::webhook::Part;
-
-pub(super) type NodePeers = Peers<GlommioRuntime, NodeDial>;
+use super::Shared;
+use super::bootstrap::distributed;
+use super::listener::ForPeers;
+use super::peer_service::Serving;
 
 /// Creates this core's connections to other nodes.
 pub(super) fn peers(runtime: &GlommioRuntime, shared: &Shared, cluster: &Cluster) -> NodePeers {
     let dial = NodeDial::new(Rc::new(cluster.clone()), shared.config.certificates.clone());
-    let identity = peering::identity(cluster, Some(shared.plan.deployment));
+    let identity = connection::identity(cluster, Some(shared.plan.deployment));
     let tells = runtime.core() == CoreId(0);
     Peers::new(runtime.clone(), dial, identity, shared.reach.clone(), tells)
 }
@@ -52,15 +55,15 @@ pub(super) fn for_peers(
     let cluster = shared.config.cluster.as_ref()?;
     let deployment = shared.plan.deployment;
     Some(ForPeers {
-        identity: peering::identity(cluster, Some(deployment)),
+        identity: connection::identity(cluster, Some(deployment)),
         reach: shared.reach.clone(),
-        credit_bytes: peering::credit_bytes(cluster, shared.config.arena_bytes),
+        credit_bytes: connection::credit_bytes(cluster, shared.config.arena_bytes),
         serving: Rc::new(Serving {
             runtime: runtime.clone(),
             mailbox: mailbox.clone(),
             deployment,
             sets: shared.plan.set_count(),
-            seats: Rc::new(forming::own_seats(&shared.config)),
+            seats: Rc::new(distributed::own_seats(&shared.config)),
             nodes: nodes.clone(),
             ending: shared.ending.clone(),
             witness: witness.clone(),
@@ -69,15 +72,13 @@ pub(super) fn for_peers(
     })
 }
 
-pub(super) type CoreServer = s3::Server;
-
 pub(super) fn serve_s3(
     runtime: &GlommioRuntime,
     shared: &Shared,
     store: Store,
     (overview, witness, frost): (Overview, Witness, Frost),
     pages: Pages,
-) -> CoreServer {
+) -> Server {
     let config = &shared.config;
     let surveying = pages.clone();
     let admin = Admin::new(
@@ -96,16 +97,16 @@ pub(super) fn serve_s3(
         let told = async move {
             let used = match page {
                 // While too few drives answer, these figures are left out, not told to be zero.
-                s3::MetricsPage::Cluster | s3::MetricsPage::Bucket => {
+                metrics::MetricsPage::Cluster | metrics::MetricsPage::Bucket => {
                     store.used_buckets().await.ok()
                 }
-                s3::MetricsPage::Node | s3::MetricsPage::Resource => None,
+                metrics::MetricsPage::Node | metrics::MetricsPage::Resource => None,
             };
             pages.page(page, seen, used.as_deref()).await
         };
         told.boxed_local()
     });
-    let metrics = s3::Metrics { are_public, page };
+    let metrics = monitoring::Metrics { are_public, page };
     let (places, nodes) = (overview.places.clone(), overview.nodes.clone());
     let look = move |topic, seen| witness.clone().ask_all(nodes.clone(), topic, seen).boxed_local();
     let ending = shared.ending.clone();
@@ -115,12 +116,12 @@ pub(super) fn serve_s3(
         let (overview, store, ending) = (overview.clone(), checked.clone(), ending.clone());
         let answer = async move {
             let mut answer = overview.health(&store, question).await;
-            answer.is_good &= question == s3::Health::Live || ending.ended() != Ended::ToStart;
+            answer.is_good &= question == health::Health::Live || ending.ended() != Ended::ToStart;
             answer
         };
         answer.boxed_local()
     };
-    let node = s3::Node {
+    let node = server::Node {
         part: Part {
             node: places.endpoint(places.this).to_owned(),
             core: runtime.core().0,
@@ -130,10 +131,10 @@ pub(super) fn serve_s3(
         metrics,
         admin: Rc::new(admin),
         look: Rc::new(look),
-        errands: errands::transport(runtime, config.authorities.clone()),
-        lines: lines::dialer(config.authorities.clone()),
+        errands: http_transport::transport(runtime, config.authorities.clone()),
+        lines: tcp_dialer::dialer(config.authorities.clone()),
     };
-    let server = s3::Server::new(store.clone(), config.settings.clone(), node);
+    let server = server::Server::new(store.clone(), config.settings.clone(), node);
     if runtime.core() == CoreId(0) {
         runtime.spawn(store.wrap_anew_at_start());
         runtime.spawn(server.identities().clone().renew_keys_at_start());

@@ -6,20 +6,19 @@
 //! The `sd-notify` crate only formats the messages. Its sender opens a blocking socket per message
 //! and does not support abstract addresses.
 
-use std::env;
-use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::LazyLock;
 use std::time::Duration;
+use std::{env, io};
 
+use basalt_admin::metrics::gather::{Gathering, Question};
+use basalt_cluster::health::{Overview, SetState, State};
+use basalt_cluster::shutdown::Ended;
 use basalt_engine::seam::Clock;
-use sd_notify::NotifyState::{self, Ready, Reloading, Status, Stopping, Watchdog, WatchdogUsec};
-
-use super::Ended;
-use super::gather::{Gathering, Question};
-use super::overview::{Overview, SetState, State};
+use sd_notify::NotifyState;
+use sd_notify::NotifyState::{Ready, Reloading, Status, Stopping, Watchdog, WatchdogUsec};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_LOOK_INTERVAL: Duration = Duration::from_millis(20);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use basalt_engine::record::COPY_BYTES_MAX;
 use basalt_engine::seam::Clock;
 use basalt_engine::sim::{Prng, SimRuntime};
-use basalt_server::object::error::SourceError;
-use basalt_server::object::{Checksum, Source, Span, Sums};
+use basalt_store::error::SourceError;
+use basalt_store::{Checksum, Source, Span, Sums};
 use bytes::{Bytes, BytesMut};
 use md5::{Digest, Md5};
 

@@ -1,10 +1,11 @@
 //! Listings, and what they say of each key.
 
 use basalt_engine::seam::{Clock, Moment};
-use basalt_server::object::{List, ListFrom, Listed};
+use basalt_store::{List, ListFrom, Listed};
 use bytes::Bytes;
 
-use super::{Answer, BUCKETS, Client, Name, Need};
+use super::{Answer, BUCKETS, Client, Name};
+use crate::world::history::Need;
 
 impl Client {
     pub(super) async fn list(&mut self, bucket: usize) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use basalt_server::node::upkeep::UploadRest;
+use basalt_config::pacing::UploadRest;
 use bytes::Bytes;
 
 use super::bodies::SLOW_PIECES;

@@ -1,15 +1,18 @@
 //! Uploads in parts, as clients make them and forget them.
 
+use md5::Digest;
 use std::time::Duration;
 
 use basalt_engine::record::{Etag, PAYLOADS_INLINE_MAX};
 use basalt_engine::seam::Clock;
-use basalt_server::object::{Claims, Condition, NewUpload, PartName};
+use basalt_store::{Claims, Condition, NewUpload, PartName};
 use bytes::Bytes;
-use md5::{Digest, Md5};
+use md5::Md5;
 
 use super::bodies::md5;
-use super::{Answer, BUCKETS, Client, KEEPS, Name, Need};
+use super::{Answer, BUCKETS, Client, Name};
+use crate::world::history::Need;
+use crate::world::versions::KEEPS;
 
 impl Client {
     /// An upload of a part, two, or so many that a manifest lists them, completed (sometimes twice), aborted,

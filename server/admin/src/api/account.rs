@@ -1,0 +1,84 @@
+//! Reports the caller's permissions, which consoles read before they show a page.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::admin_caller::Asking;
+use basalt_iam::policy::Action;
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::auth::Asker;
+use basalt_s3::error::Failure;
+use basalt_store::Versioning;
+use basalt_wire::admin::call::Parameters;
+use basalt_wire::date::iso;
+use basalt_wire::secret::Secret;
+use serde_json::{Value, json};
+
+use super::AdminApi;
+use crate::calls::iam::Context;
+use crate::calls::quota;
+use crate::status::Question;
+use crate::status::storage::ERASURE;
+
+impl AdminApi {
+    /// Returns the caller's name and policy, and the deployment's layout if the caller may see it.
+    pub async fn account(
+        &self,
+        (asking, secret): (&Asking<'_>, &Secret),
+        now_ms: u64,
+    ) -> Result<Value, Failure> {
+        let (runtime, identities) = (self.store.runtime(), &self.identities);
+        let (parameters, is_reserved) =
+            (&Parameters::default(), &|name: &str| self.auth.gate.is_reserved(name));
+        let directories = &self.directories;
+        let context = Context {
+            runtime,
+            identities,
+            directories,
+            asking,
+            secret,
+            parameters,
+            is_reserved,
+            now_ms,
+        };
+        let policy = context.own_policy().await?;
+        let backend = match asking.may(Action::ServerInfo) {
+            true => {
+                let told = (self.admin)(Question::StorageInfo).await?;
+                let told: Value = serde_json::from_str(&told).expect("it was written here");
+                told["Backend"].clone()
+            }
+            // Consoles offer versions only where objects are erasure coded.
+            false => json!({ "Type": ERASURE }),
+        };
+        Ok(json!({ "AccountName": asking.user, "Server": backend, "Policy": policy }))
+    }
+
+    /// Returns the buckets visible to the caller, with their usage and the caller's access to each.
+    pub(super) async fn buckets_of(&self, asker: &mut Asker) -> Result<Value, Failure> {
+        let mut told = Vec::new();
+        for (bucket, usage) in self.census.take(&self.store).await.used {
+            let access = self.auth.access(asker, &bucket.name).await?;
+            if !access.reads && !access.writes {
+                continue;
+            }
+            told.push(json!({
+                "name": bucket.name,
+                "created": iso(bucket.created_ms),
+                "size": usage.bytes,
+                "objects": usage.objects,
+                "access": { "read": access.reads, "write": access.writes },
+                "details": {
+                    "versioning": bucket.versioning == Versioning::Enabled,
+                    "versioningSuspended": bucket.versioning == Versioning::Suspended,
+                    "locking": bucket.lock.is_some(),
+                    "replication": bucket.replication.is_some(),
+                    "tags": null,
+                    "quota": bucket.quota_bytes.map(|_| {
+                        let told = quota::document(bucket.quota_bytes);
+                        serde_json::from_slice::<Value>(&told).expect("it was written here")
+                    }),
+                },
+            }));
+        }
+        Ok(told.into())
+    }
+}

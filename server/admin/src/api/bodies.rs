@@ -1,0 +1,107 @@
+//! Reads and writes admin API bodies, with encryption where the call requires it.
+
+use std::sync::Arc;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::auth::Payload;
+use basalt_s3::error::Failure;
+use basalt_s3::limits::timeouts::Watch;
+use basalt_s3::protocol::body::{Checksums, Expected, RequestBody};
+use basalt_s3::protocol::response::{self, Answer};
+use basalt_wire::admin::call::Form;
+use basalt_wire::admin::encryption;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::secret::Secret;
+use bytes::Bytes;
+use futures_channel::oneshot;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, StatusCode};
+use http_body::Body;
+
+use super::AdminApi;
+use crate::calls::iam::Error;
+
+/// MinIO takes as much.
+const BODY_BYTES_MAX: usize = 262_272;
+/// Of a zip of all identities.
+const ARCHIVE_BYTES_MAX: usize = 32 << 20;
+
+/// The body of a request, still to be read.
+pub(super) struct Sent<'a, B> {
+    pub(super) headers: &'a HeaderMap,
+    pub(super) payload: Payload,
+    pub(super) body: &'a mut B,
+    pub(super) watch: &'a Watch,
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Sent<'_, B> {
+    async fn read(self, bytes_max: usize) -> Result<Bytes, Failure> {
+        let expected = Expected::new(self.payload, self.headers, Checksums::BODY)?;
+        let long = || {
+            Refusal::because(Reason::BodyTooLong, format!("{bytes_max} bytes are allowed")).into()
+        };
+        let body = RequestBody::new(self.body, self.watch, expected);
+        body.document_within(bytes_max, long).await
+    }
+}
+
+impl AdminApi {
+    /// Reads the request body and, if it is encrypted, decrypts it with the caller's `secret`.
+    pub(super) async fn carried<B: Body<Data = Bytes> + Unpin>(
+        &self,
+        form: Form,
+        sent: Sent<'_, B>,
+        secret: &Secret,
+    ) -> Result<Vec<u8>, Failure> {
+        match form {
+            Form::Nothing => Ok(Vec::new()),
+            Form::Plain => Ok(sent.read(BODY_BYTES_MAX).await?.into()),
+            Form::Archive => Ok(sent.read(ARCHIVE_BYTES_MAX).await?.into()),
+            Form::Sealed => {
+                let (secret, body) = (secret.clone(), sent.read(BODY_BYTES_MAX).await?.into());
+                let work = move || encryption::unseal(secret.reveal(), body);
+                let unsealed = self.derive_key(work).await?;
+                unsealed.map_err(|error| Refusal::because(Reason::BodyUnreadable, error).into())
+            }
+        }
+    }
+
+    /// Runs `work` on another thread, for one request of this core at a time. A client that disconnects cannot stop the
+    /// thread, so the turn ends with the work and not with the request.
+    async fn derive_key<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let turn = Arc::clone(&self.key_derivation).lock_owned().await;
+        let (runtime, (finish, finished)) = (self.store.runtime().clone(), oneshot::channel());
+        self.store.runtime().spawn(async move {
+            drop(finish.send(runtime.aside(work).await));
+            drop(turn);
+        });
+        finished.await.map_err(std::io::Error::other).flatten().map_err(Error::Aside)
+    }
+
+    /// Builds a response that carries a document in the given encoding.
+    pub(super) async fn told(
+        &self,
+        form: Form,
+        document: Vec<u8>,
+        secret: &Secret,
+    ) -> Result<Answer, Failure> {
+        Ok(match form {
+            Form::Nothing => response::empty(StatusCode::OK),
+            Form::Plain => response::json(document),
+            Form::Archive => {
+                let mut answer = response::json(document);
+                response::set(&mut answer, CONTENT_TYPE, "application/zip");
+                answer
+            }
+            Form::Sealed => {
+                let secret = secret.clone();
+                let work = move || encryption::seal(secret.reveal(), &document);
+                response::json(self.derive_key(work).await?)
+            }
+        })
+    }
+}

@@ -1,0 +1,218 @@
+//! Exports and imports bucket configuration. Each imported document is validated as its own S3
+//! request would be.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_notify::events::{Kind, Version};
+use basalt_s3::bucket::configuration::Configuration;
+use basalt_s3::bucket::lifecycle::document;
+use basalt_s3::bucket::policy::POLICY;
+use basalt_s3::bucket::versioning;
+use basalt_s3::error::{Code, Failure};
+use basalt_s3::events::Occasion;
+use basalt_s3::object::lock::document::lock_document;
+use basalt_s3::object::tagging::BUCKET_TAGS;
+use basalt_s3::protocol::request::check_bucket_name;
+use basalt_s3::protocol::response::Answer;
+use basalt_s3::xml;
+use basalt_store::{Bucket, Versioning};
+use basalt_wire::secret::Secret;
+use http::HeaderMap;
+
+use super::AdminApi;
+use crate::calls::buckets::{Call, Document, Outcome};
+use crate::calls::{archive, quota};
+
+/// Of all documents together, unpacked.
+const BYTES_MAX: u64 = 64 << 20;
+
+const UNGUARDED: &str = "The lifecycle rules were not imported: without the archive's \
+    versioning or object lock configuration they would delete more than \
+    they did at the source.";
+
+/// Documents that are kept as they are told.
+const KEPT: [(Document, &str); 5] = [
+    (Document::Policy, POLICY),
+    (Document::Tagging, BUCKET_TAGS),
+    (Document::Cors, Configuration::Cors.setting()),
+    (Document::Ownership, Configuration::Ownership.setting()),
+    (Document::PublicAccess, Configuration::PublicAccess.setting()),
+];
+
+impl AdminApi {
+    /// Exports or imports the configuration of the `named` bucket, or of all buckets.
+    pub(super) async fn move_settings(
+        &self,
+        (call, named, body): (Call, Option<String>, &[u8]),
+        secret: &Secret,
+    ) -> Result<Answer, Failure> {
+        let told = match call {
+            Call::Export => self.export_settings(named).await?,
+            Call::Import => {
+                let outcome = self.import_settings(body, named.as_deref()).await?;
+                serde_json::to_vec(&outcome).expect("names are texts")
+            }
+            Call::Quota => {
+                let bucket = self.store.bucket(&named.unwrap_or_default()).await?;
+                quota::document(bucket.quota_bytes)
+            }
+            Call::SetQuota => {
+                let bytes_max = quota::parse(body)?;
+                self.store.set_quota(&named.unwrap_or_default(), bytes_max).await?;
+                Vec::new()
+            }
+        };
+        self.told(call.answers(), told, secret).await
+    }
+
+    async fn export_settings(&self, named: Option<String>) -> Result<Vec<u8>, Failure> {
+        let buckets = match named {
+            Some(name) => vec![self.store.bucket(&name).await?],
+            None => self.store.buckets().await?,
+        };
+        let mut documents = Vec::new();
+        for bucket in buckets {
+            match self.documents(&bucket).await {
+                Ok(told) => documents.extend(told),
+                // It was removed meanwhile.
+                Err(basalt_store::Error::NoSuchBucket) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(archive::write(documents))
+    }
+
+    async fn documents(&self, bucket: &Bucket) -> basalt_store::Result<Vec<(String, Vec<u8>)>> {
+        let path = |document: Document| format!("{}/{}", bucket.name, document.file());
+        let mut documents = Vec::new();
+        if bucket.versioning != Versioning::Unset {
+            let text = versioning::configuration(bucket);
+            documents.push((path(Document::Versioning), text.into_bytes()));
+        }
+        if let Some(lock) = bucket.lock {
+            documents.push((path(Document::ObjectLock), lock_document(lock).into_bytes()));
+        }
+        if let Some((rules, presentation)) = self.store.presented_rules(&bucket.name).await? {
+            let text = document::write(&rules, &presentation.filters);
+            documents.push((path(Document::Lifecycle), text.into_bytes()));
+        }
+        if let Some(text) = self.buckets.encryption_document(bucket).await? {
+            documents.push((path(Document::Encryption), text.into_bytes()));
+        }
+        if bucket.quota_bytes.is_some() {
+            documents.push((path(Document::Quota), quota::document(bucket.quota_bytes)));
+        }
+        // As MinIO tells it: of every bucket, so no archive is empty.
+        let notification = self.events.notification(&bucket.name).await?;
+        documents.push((path(Document::Notification), notification.into_bytes()));
+        for (document, setting) in KEPT {
+            let kept = self.store.bucket_setting(&bucket.name, setting).await?;
+            documents.extend(kept.map(|text| (path(document), text.to_vec())));
+        }
+        Ok(documents)
+    }
+
+    /// Buckets that are not there are made.
+    async fn import_settings(
+        &self,
+        archive: &[u8],
+        named: Option<&str>,
+    ) -> Result<Outcome, Failure> {
+        let is_wanted = |path: &str| match (named, path.split_once('/')) {
+            (Some(named), Some((bucket, _))) => bucket == named,
+            (_, parts) => parts.is_some(),
+        };
+        let mut outcome = Outcome::default();
+        let mut buckets: BTreeMap<String, Vec<(Document, Vec<u8>)>> = BTreeMap::new();
+        for (path, text) in archive::read(archive, is_wanted, BYTES_MAX)? {
+            let (bucket, file) = path.split_once('/').expect("only such are wanted");
+            match Document::of_file(file) {
+                Some(document) => {
+                    buckets.entry(bucket.to_owned()).or_default().push((document, text));
+                }
+                None => {
+                    outcome.fails(bucket, &format!("{file} is not a supported configuration file"))
+                }
+            }
+        }
+        for (bucket, mut documents) in buckets {
+            if let Err(failure) = self.have_bucket(&bucket).await {
+                outcome.fails(&bucket, &failure.message);
+                continue;
+            }
+            documents.sort_by_key(|(document, _)| *document);
+            let mut is_unguarded = false;
+            for (document, text) in documents {
+                let set = match document {
+                    Document::Lifecycle if is_unguarded => {
+                        Err(Failure::new(Code::InvalidRequest, UNGUARDED))
+                    }
+                    _ => self.import_document(&bucket, document, text).await,
+                };
+                is_unguarded |=
+                    set.is_err() && matches!(document, Document::Versioning | Document::ObjectLock);
+                let why = set
+                    .as_ref()
+                    .err()
+                    .map(|failure| failure.detail("Reason").unwrap_or(&failure.message));
+                outcome.note(&bucket, document, why);
+            }
+        }
+        Ok(outcome)
+    }
+
+    async fn have_bucket(&self, name: &str) -> Result<(), Failure> {
+        check_bucket_name(name)?;
+        match self.store.create_bucket(name).await {
+            Ok(_) => {
+                let nobody = (&Occasion::default(), &HeaderMap::new());
+                self.events.announce_of(nobody, (Kind::BucketCreated, name, b""), Version::default);
+                Ok(())
+            }
+            Err(basalt_store::Error::BucketExists) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn import_document(
+        &self,
+        bucket: &str,
+        document: Document,
+        text: Vec<u8>,
+    ) -> Result<(), Failure> {
+        let lacks = |what: &str| Err(Failure::not_implemented(what));
+        match document {
+            Document::Versioning => {
+                let (versioning, exempt) = versioning::parse(&text)?;
+                Ok(self.store.set_versioning(bucket, versioning, exempt).await?)
+            }
+            Document::Policy => self.buckets.set_policy_as_minio(bucket, text.into()).await,
+            Document::Tagging => self.buckets.tag_bucket(bucket, &text).await,
+            Document::Cors => {
+                self.buckets.configure_bucket(bucket, Configuration::Cors, &text).await
+            }
+            Document::Ownership => {
+                self.buckets.configure_bucket(bucket, Configuration::Ownership, &text).await
+            }
+            Document::PublicAccess => {
+                self.buckets.configure_bucket(bucket, Configuration::PublicAccess, &text).await
+            }
+            Document::Notification => self.events.set_notification(bucket, &text).await,
+            Document::Lifecycle => self.buckets.set_lifecycle(bucket, &text, None).await,
+            Document::Encryption => self.buckets.set_encryption(bucket, &text).await,
+            Document::Quota => Ok(self.store.set_quota(bucket, quota::parse(&text)?).await?),
+            Document::ObjectLock => self.buckets.import_lock(bucket, &text).await,
+            // MinIO writes it of every bucket, and in XML whatever its name says.
+            Document::Targets
+                if xml::parse(&text, "BucketTargets").is_ok_and(|all| all.children.is_empty()) =>
+            {
+                Ok(())
+            }
+            Document::Replication | Document::Targets => {
+                lacks("Importing replication settings (use `mc replicate add` instead)")
+            }
+        }
+    }
+}

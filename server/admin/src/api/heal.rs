@@ -1,0 +1,34 @@
+//! Parses a heal request from its path, query and body.
+
+use basalt_s3::protocol::target::{Query, Target};
+use basalt_wire::admin::call::Form;
+use basalt_wire::admin::error::{Reason, Refusal};
+
+use crate::status::heal_sequence::{Asked, Options, Step};
+
+/// Before the bucket in the path, whose first part is taken for a bucket's name.
+const PATH: &str = "admin/v3/heal/";
+
+/// `None` where a walk is to begin.
+fn later_step(query: &Query) -> Option<Step> {
+    let going_on = query.filled("clientToken").map(|token| Step::GoOn(token.to_owned()));
+    going_on.or_else(|| query.get("forceStop").map(|_| Step::Stop))
+}
+
+pub(super) fn carries(query: &Query) -> Form {
+    later_step(query).map_or(Form::Plain, |_| Form::Nothing)
+}
+
+pub(super) fn asked(target: &Target, body: &[u8]) -> Result<Asked, Refusal> {
+    let path = String::from_utf8_lossy(target.key.as_deref().unwrap_or_default()).into_owned();
+    let path = path.strip_prefix(PATH).unwrap_or_default();
+    let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+    let step = match later_step(&target.query) {
+        Some(step) => step,
+        None => Step::Begin(serde_json::from_slice::<Options>(body).map_err(|error| {
+            let what = format!("the heal options cannot be parsed: {error}");
+            Refusal::because(Reason::InvalidRequest, what)
+        })?),
+    };
+    Ok(Asked { bucket: bucket.to_owned(), prefix: prefix.to_owned(), step })
+}

@@ -1,0 +1,90 @@
+//! Admin calls that configure remote stores: tiers and replication targets.
+
+use basalt_iam::identity::Tier;
+use basalt_s3::error::Failure;
+use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::protocol::target::Query;
+use basalt_services::tiers::refusal;
+use http::StatusCode;
+use serde_json::{Value, json};
+
+use super::AdminApi;
+use crate::calls::{targets, tiers};
+
+impl AdminApi {
+    pub(super) async fn manage_tiers(
+        &self,
+        call: tiers::Call<'_>,
+        query: &Query,
+        body: &[u8],
+    ) -> Result<Answer, Failure> {
+        match call {
+            tiers::Call::List => {
+                let all = self.identities.list::<Tier>().await?;
+                let told: Value = all.iter().map(|(name, tier)| tiers::told(name, tier)).collect();
+                return Ok(response::json(told.to_string()));
+            }
+            tiers::Call::Usage => {
+                let (all, usage) =
+                    (self.identities.list::<Tier>().await?, self.store.tier_usage().await?);
+                let of = |name: &String| usage.get(name).copied().unwrap_or_default();
+                let told: Value = all
+                    .iter()
+                    .map(|(name, tier)| tiers::told_usage(name, tier, of(name)))
+                    .collect();
+                return Ok(response::json(told.to_string()));
+            }
+            tiers::Call::Add => self.tiers.add_tier(tiers::parse(body)?).await?,
+            tiers::Call::Update(name) => {
+                let ((access_key, secret), former) =
+                    (tiers::parse_credentials(body)?, self.tiers.tier(name).await?);
+                let tier = Tier { access_key, secret, ..former.clone() };
+                self.tiers.check_tier(&tier).await.map_err(refusal)?;
+                self.tiers.exchange_tier(name, Some(&former), Some(&tier)).await?;
+            }
+            tiers::Call::Check(name) => {
+                self.tiers.check_tier(&self.tiers.tier(name).await?).await.map_err(refusal)?
+            }
+            tiers::Call::Remove(name) => {
+                self.tiers.remove_tier(name, query.get("force") == Some("true")).await?
+            }
+        }
+        Ok(response::empty(StatusCode::NO_CONTENT))
+    }
+
+    pub(crate) async fn manage_targets(
+        &self,
+        call: targets::Call,
+        query: &Query,
+        body: &[u8],
+    ) -> Result<Answer, Failure> {
+        let named = query.filled("bucket");
+        let bucket = async || self.store.bucket(named.unwrap_or_default()).await;
+        match call {
+            targets::Call::Set => {
+                let is_update = query.get("update") == Some("true");
+                let arn = self
+                    .replicator
+                    .set_target(&bucket().await?, targets::parse(body)?, is_update)
+                    .await?;
+                Ok(response::json(json!(arn).to_string()))
+            }
+            targets::Call::List => {
+                let buckets = match named {
+                    Some(_) => vec![bucket().await?],
+                    None => self.store.buckets().await?,
+                };
+                let is_meant = query.filled("type").is_none_or(|kind| kind == "replication");
+                let told =
+                    self.replicator.tell_targets(if is_meant { &buckets } else { &[] }).await?;
+                Ok(response::json(json!(told).to_string()))
+            }
+            targets::Call::Remove => {
+                self.replicator
+                    .remove_target(&bucket().await?, query.get("arn").unwrap_or_default())
+                    .await?;
+                Ok(response::empty(StatusCode::NO_CONTENT))
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Handles admin API calls for server settings, including identity providers.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::error::Failure;
+use basalt_s3::protocol::response::Answer;
+use basalt_s3::protocol::target::Query;
+use basalt_wire::secret::Secret;
+use http::{HeaderName, HeaderValue};
+
+use super::{AdminApi, parameters};
+use crate::calls::providers;
+use crate::calls::settings::Call;
+
+/// Tells clients that no restart is needed.
+const APPLIED: HeaderName = HeaderName::from_static("x-minio-config-applied");
+
+impl AdminApi {
+    /// Runs a settings call. Bodies are encrypted with the authorized caller's `secret`.
+    pub(super) async fn configure(
+        &self,
+        (call, query, body): (Call, &Query, &[u8]),
+        secret: &Secret,
+    ) -> Result<Answer, Failure> {
+        let parameters = &parameters(query);
+        let targets = &self.events.targets;
+        let try_out = async |target: &_| targets.try_out(target).await;
+        let told = call.run(&self.settings, parameters, body, try_out).await?;
+        let mut answer = self.told(call.answers(), told.into(), secret).await?;
+        if call.applies_at_once() {
+            answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));
+        }
+        Ok(answer)
+    }
+
+    /// As [`Self::configure`].
+    pub(super) async fn provide(
+        &self,
+        (call, body): (providers::Call<'_>, &[u8]),
+        secret: &Secret,
+    ) -> Result<Answer, Failure> {
+        let told = call.run(&self.settings, body).await?;
+        let mut answer = self.told(call.answers(), told.into(), secret).await?;
+        if call.is_change() {
+            answer.headers_mut().insert(APPLIED, HeaderValue::from_static("true"));
+        }
+        Ok(answer)
+    }
+}

@@ -1,0 +1,115 @@
+//! Streams activity from all nodes to admin clients, one line per entry. A stream lasts while its
+//! subscriber is connected and authorized.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::policy::Action;
+use basalt_net::mailbox::Mailbox;
+use basalt_net::wire::message::Told;
+use basalt_s3::protocol::response::{self, Answer, AnswerBody};
+use basalt_wire::duration::nanos;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http::Response;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE};
+
+use super::signed::Signed;
+use super::{AdminApi, parameters};
+use crate::calls::streams::View;
+use crate::status::Question;
+
+/// Between two looks at the nodes.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// After so many looks at nothing the client is sent a blank: it learns that the server lives, and the server
+/// whether the client does.
+const LOOKS_IN_SILENCE: usize = 4;
+const BLANK: &str = " ";
+
+struct Onlooker {
+    server: Rc<AdminApi>,
+    signed: Signed,
+    /// What it has to be allowed.
+    action: Action,
+    view: View,
+    /// Until when each node has told.
+    seen: Vec<u64>,
+}
+
+impl AdminApi {
+    pub(super) async fn show(
+        self: &Rc<Self>,
+        view: View,
+        signed: Signed,
+        action: Action,
+    ) -> Answer {
+        let told = (self.look)(view.topic, Vec::new()).await;
+        let begin = BLANK.to_owned() + &view.begin(&told);
+        let onlooker =
+            Onlooker { server: self.clone(), signed, action, view, seen: moments(&told) };
+        let news = stream::unfold(onlooker, |mut onlooker| async move {
+            Some((onlooker.next().await?, onlooker))
+        });
+        let begin = stream::once(std::future::ready(Bytes::from(begin)));
+        let mut answer = Response::new(AnswerBody::endless(begin.chain(news).boxed_local()));
+        response::set(&mut answer, CONTENT_TYPE, "text/event-stream");
+        response::set(&mut answer, CACHE_CONTROL, "no-cache");
+        answer
+    }
+
+    /// Streams the requested number of background scan reports, or indefinitely if no number is
+    /// given.
+    pub(super) fn tell_of_scanning(self: &Rc<Self>, signed: Signed) -> Answer {
+        let (parameters, signed) = (parameters(&signed.target.query), Rc::new(signed));
+        let times = parameters.one("n").parse::<u64>().ok().filter(|times| *times > 0);
+        let interval = nanos(parameters.one("interval")).unwrap_or_default();
+        let interval = Duration::from_nanos(interval).max(Duration::from_secs(1));
+        let hosts = parameters.one("hosts").split(',').filter(|host| !host.is_empty());
+        let (server, hosts) = (self.clone(), hosts.map(str::to_owned).collect::<Vec<_>>());
+        let news = stream::unfold(1, move |turn| {
+            let (server, signed, hosts) = (server.clone(), Rc::clone(&signed), hosts.clone());
+            async move {
+                if times.is_some_and(|times| turn > times) {
+                    return None;
+                }
+                if turn > 1 {
+                    server.store.runtime().sleep(interval).await;
+                }
+                let question = Question::Scanning { hosts, is_last: times == Some(turn) };
+                server.may_still(&signed, question.actions()).await.ok()?;
+                let told = (server.admin)(question).await.ok()?;
+                Some((Bytes::from(told + "\n"), turn + 1))
+            }
+        });
+        let mut answer = Response::new(AnswerBody::endless(news.boxed_local()));
+        response::set(&mut answer, CONTENT_TYPE, "application/json");
+        answer
+    }
+}
+
+impl Onlooker {
+    /// `None` once it may not look any more.
+    async fn next(&mut self) -> Option<Bytes> {
+        for _ in 0..LOOKS_IN_SILENCE {
+            self.server.store.runtime().sleep(INTERVAL).await;
+            let told = (self.server.look)(self.view.topic, self.seen.clone()).await;
+            match self.server.may_still(&self.signed, &[self.action]).await {
+                Ok(()) => {}
+                // Nothing is decided: the same lines are asked for again.
+                Err(failure) if failure.code.status().is_server_error() => continue,
+                Err(_) => return None,
+            }
+            self.seen = moments(&told);
+            let lines = self.view.go_on(&told);
+            if !lines.is_empty() {
+                return Some(lines.into());
+            }
+        }
+        Some(Bytes::from_static(BLANK.as_bytes()))
+    }
+}
+
+fn moments(told: &[Told]) -> Vec<u64> {
+    told.iter().map(|told| told.until).collect()
+}

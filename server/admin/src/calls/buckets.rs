@@ -1,0 +1,168 @@
+//! What buckets are set to: the quota of one, and all documents in one zip, which `mc admin cluster bucket export` and
+//! `import` take from one server to another, be it of the other kind. Which documents there are, and how the outcome
+//! of an import is told.
+
+use std::collections::BTreeMap;
+
+use basalt_iam::policy::Action;
+use basalt_wire::admin::call::Form;
+use serde::Serialize;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Call {
+    Export,
+    Import,
+    Quota,
+    SetQuota,
+}
+
+impl Call {
+    pub(crate) fn of(method: &str, path: &str) -> Option<Self> {
+        match (method, path) {
+            ("GET", "export-bucket-metadata") => Some(Self::Export),
+            ("PUT", "import-bucket-metadata") => Some(Self::Import),
+            ("GET", "get-bucket-quota") => Some(Self::Quota),
+            ("PUT", "set-bucket-quota") => Some(Self::SetQuota),
+            _ => None,
+        }
+    }
+
+    pub fn action(self) -> Action {
+        match self {
+            Self::Export => Action::ExportBucketMetadata,
+            Self::Import => Action::ImportBucketMetadata,
+            Self::Quota => Action::GetBucketQuota,
+            Self::SetQuota => Action::SetBucketQuota,
+        }
+    }
+
+    pub fn carries(self) -> Form {
+        match self {
+            Self::Export | Self::Quota => Form::Nothing,
+            Self::Import => Form::Archive,
+            Self::SetQuota => Form::Plain,
+        }
+    }
+
+    pub fn answers(self) -> Form {
+        match self {
+            Self::Export => Form::Archive,
+            Self::Import | Self::Quota => Form::Plain,
+            Self::SetQuota => Form::Nothing,
+        }
+    }
+}
+
+/// A document of a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Document {
+    /// First: what else is set may depend on it.
+    Versioning,
+    ObjectLock,
+    Policy,
+    Tagging,
+    Cors,
+    Ownership,
+    PublicAccess,
+    Notification,
+    Lifecycle,
+    Encryption,
+    Quota,
+    Replication,
+    Targets,
+}
+
+/// By the names of their files. MinIO has no files for ownership and public access, and passes them over.
+const FILES: [(&str, Document); 13] = [
+    ("versioning.xml", Document::Versioning),
+    ("policy.json", Document::Policy),
+    ("tagging.xml", Document::Tagging),
+    ("cors.xml", Document::Cors),
+    ("ownership.xml", Document::Ownership),
+    ("public-access.xml", Document::PublicAccess),
+    ("notification.xml", Document::Notification),
+    ("lifecycle.xml", Document::Lifecycle),
+    ("bucket-encryption.xml", Document::Encryption),
+    ("quota.json", Document::Quota),
+    ("object-lock.xml", Document::ObjectLock),
+    ("replication.xml", Document::Replication),
+    ("bucket-targets.json", Document::Targets),
+];
+
+impl Document {
+    pub fn of_file(name: &str) -> Option<Self> {
+        FILES.iter().find(|(file, _)| *file == name).map(|(_, document)| *document)
+    }
+
+    pub fn file(self) -> &'static str {
+        FILES.iter().find(|(_, document)| *document == self).expect("each has its file").0
+    }
+}
+
+/// What became of an archive, by bucket.
+#[derive(Debug, Default, Serialize)]
+pub struct Outcome {
+    buckets: BTreeMap<String, Told>,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Told {
+    olock: Item,
+    versioning: Item,
+    policy: Item,
+    tagging: Item,
+    sse: Item,
+    lifecycle: Item,
+    notification: Item,
+    quota: Item,
+    cors: Item,
+    /// Of the bucket itself, and of documents that have no place above.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    error: String,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Item {
+    /// It was in the archive.
+    is_set: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    error: String,
+}
+
+impl Outcome {
+    /// The bucket itself cannot be had.
+    pub fn fails(&mut self, bucket: &str, why: &str) {
+        let told = self.buckets.entry(bucket.to_owned()).or_default();
+        if !told.error.is_empty() {
+            told.error.push_str("; ");
+        }
+        told.error.push_str(why);
+    }
+
+    /// `why` it is not as the document says, where it is not.
+    pub fn note(&mut self, bucket: &str, document: Document, why: Option<&str>) {
+        let told = self.buckets.entry(bucket.to_owned()).or_default();
+        let item = match document {
+            Document::ObjectLock => &mut told.olock,
+            Document::Versioning => &mut told.versioning,
+            Document::Policy => &mut told.policy,
+            Document::Tagging => &mut told.tagging,
+            Document::Encryption => &mut told.sse,
+            Document::Lifecycle => &mut told.lifecycle,
+            Document::Notification => &mut told.notification,
+            Document::Quota => &mut told.quota,
+            Document::Cors => &mut told.cors,
+            Document::Ownership
+            | Document::PublicAccess
+            | Document::Replication
+            | Document::Targets => {
+                if let Some(why) = why {
+                    self.fails(bucket, &format!("{}: {why}", document.file()));
+                }
+                return;
+            }
+        };
+        *item = Item { is_set: true, error: why.unwrap_or_default().to_owned() };
+    }
+}

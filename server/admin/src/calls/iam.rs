@@ -1,0 +1,428 @@
+//! What administrators do about identities: users, groups, policies and access keys, each with a file that says
+//! what a call makes of what is there.
+//!
+//! One table says which calls there are and what they carry, one function which rights they need. Changes bind
+//! everywhere before they are answered. Where a change rests on something else that somebody may remove at the
+//! same moment, that is looked at once more afterwards: so no name is left that a later owner would inherit from.
+
+mod archive;
+mod groups;
+mod ldap;
+mod policies;
+mod service_accounts;
+mod users;
+
+use std::io;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::admin_caller::Asking;
+use basalt_iam::identity::{self, Identities, Kept, Unchanged};
+use basalt_iam::policy::{Action, Json, combined};
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::admin::call::{Form, Parameters};
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::secret::Secret;
+use serde::de::DeserializeOwned;
+
+use Form::{Archive, Nothing, Plain, Sealed};
+use archive::{export, import};
+use policies::{entities, mapping};
+use service_accounts::{list, openid, temporary};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Call {
+    AddUser,
+    RemoveUser,
+    SetUserStatus,
+    UserInfo,
+    ListUsers,
+    UpdateGroupMembers,
+    SetGroupStatus,
+    GroupInfo,
+    ListGroups,
+    AddPolicy,
+    RemovePolicy,
+    PolicyInfo,
+    ListPolicies,
+    SetPolicies,
+    AttachPolicies,
+    DetachPolicies,
+    PolicyEntities,
+    AttachInDirectory,
+    DetachInDirectory,
+    DirectoryEntities,
+    AddAccessKey,
+    AddAccessKeyInDirectory,
+    UpdateAccessKey,
+    RemoveAccessKey,
+    ServiceAccountInfo,
+    AccessKeyInfo,
+    ListAccessKeys,
+    ListAccessKeysOfUsers,
+    ListAccessKeysInDirectory,
+    ListAccessKeysOfOneInDirectory,
+    ListAccessKeysOfProviders,
+    TemporaryKeyInfo,
+    RevokeTemporaryKeys,
+    Export,
+    Import,
+    /// Answers what it did.
+    ImportAndTell,
+}
+
+/// Method and path, the call, what comes with it, what is answered.
+const CALLS: [(&str, &str, Call, Form, Form); 36] = [
+    ("PUT", "add-user", Call::AddUser, Sealed, Nothing),
+    ("DELETE", "remove-user", Call::RemoveUser, Nothing, Nothing),
+    ("PUT", "set-user-status", Call::SetUserStatus, Nothing, Nothing),
+    ("GET", "user-info", Call::UserInfo, Nothing, Plain),
+    ("GET", "list-users", Call::ListUsers, Nothing, Sealed),
+    ("PUT", "update-group-members", Call::UpdateGroupMembers, Plain, Nothing),
+    ("PUT", "set-group-status", Call::SetGroupStatus, Nothing, Nothing),
+    ("GET", "group", Call::GroupInfo, Nothing, Plain),
+    ("GET", "groups", Call::ListGroups, Nothing, Plain),
+    ("PUT", "add-canned-policy", Call::AddPolicy, Plain, Nothing),
+    ("DELETE", "remove-canned-policy", Call::RemovePolicy, Nothing, Nothing),
+    ("GET", "info-canned-policy", Call::PolicyInfo, Nothing, Plain),
+    ("GET", "list-canned-policies", Call::ListPolicies, Nothing, Plain),
+    ("PUT", "set-user-or-group-policy", Call::SetPolicies, Nothing, Nothing),
+    ("POST", "idp/builtin/policy/attach", Call::AttachPolicies, Sealed, Sealed),
+    ("POST", "idp/builtin/policy/detach", Call::DetachPolicies, Sealed, Sealed),
+    ("GET", "idp/builtin/policy-entities", Call::PolicyEntities, Nothing, Sealed),
+    ("POST", "idp/ldap/policy/attach", Call::AttachInDirectory, Sealed, Sealed),
+    ("POST", "idp/ldap/policy/detach", Call::DetachInDirectory, Sealed, Sealed),
+    ("GET", "idp/ldap/policy-entities", Call::DirectoryEntities, Nothing, Sealed),
+    ("PUT", "add-service-account", Call::AddAccessKey, Sealed, Sealed),
+    ("PUT", "idp/ldap/add-service-account", Call::AddAccessKeyInDirectory, Sealed, Sealed),
+    ("POST", "update-service-account", Call::UpdateAccessKey, Sealed, Nothing),
+    ("DELETE", "delete-service-account", Call::RemoveAccessKey, Nothing, Nothing),
+    ("GET", "info-service-account", Call::ServiceAccountInfo, Nothing, Sealed),
+    ("GET", "info-access-key", Call::AccessKeyInfo, Nothing, Sealed),
+    ("GET", "list-service-accounts", Call::ListAccessKeys, Nothing, Sealed),
+    ("GET", "list-access-keys-bulk", Call::ListAccessKeysOfUsers, Nothing, Sealed),
+    ("GET", "idp/ldap/list-access-keys-bulk", Call::ListAccessKeysInDirectory, Nothing, Sealed),
+    ("GET", "idp/ldap/list-access-keys", Call::ListAccessKeysOfOneInDirectory, Nothing, Sealed),
+    ("GET", "idp/openid/list-access-keys-bulk", Call::ListAccessKeysOfProviders, Nothing, Sealed),
+    ("GET", "temporary-account-info", Call::TemporaryKeyInfo, Nothing, Sealed),
+    ("POST", "revoke-tokens/builtin", Call::RevokeTemporaryKeys, Nothing, Nothing),
+    ("GET", "export-iam", Call::Export, Nothing, Archive),
+    ("PUT", "import-iam", Call::Import, Archive, Nothing),
+    ("PUT", "import-iam-v2", Call::ImportAndTell, Archive, Plain),
+];
+
+impl Call {
+    pub fn of(method: &str, path: &str) -> Option<Self> {
+        let mut calls = CALLS.iter();
+        calls.find(|line| (line.0, line.1) == (method, path)).map(|line| line.2)
+    }
+
+    fn line(self) -> &'static (&'static str, &'static str, Self, Form, Form) {
+        CALLS.iter().find(|line| line.2 == self).expect("every call has its line")
+    }
+
+    /// What comes with it.
+    pub fn carries(self) -> Form {
+        self.line().3
+    }
+
+    pub fn answers(self) -> Form {
+        self.line().4
+    }
+
+    /// Clients look for this one.
+    pub fn status(self) -> u16 {
+        match self {
+            Self::UpdateAccessKey | Self::RemoveAccessKey | Self::RevokeTemporaryKeys => 204,
+            _ => 200,
+        }
+    }
+
+    /// Fails where it is clear from the head that it may not be. What a call about access keys needs depends on
+    /// whose they are; it is checked when that is known.
+    pub fn check(self, asking: &Asking<'_>, parameters: &Parameters) -> Result<(), Refusal> {
+        use Action as A;
+        let needed: &[Action] = match self {
+            Self::AddUser => {
+                return asking.check_about(parameters.one("accessKey"), A::CreateUser);
+            }
+            Self::UserInfo => return asking.check_about(parameters.one("accessKey"), A::GetUser),
+            Self::RemoveUser => &[A::DeleteUser],
+            Self::SetUserStatus => match parameters.one("status") {
+                "disabled" => &[A::DisableUser, A::EnableUser],
+                _ => &[A::EnableUser],
+            },
+            Self::ListUsers => &[A::ListUsers],
+            // Whether it adds or removes stands in its body: checked there.
+            Self::UpdateGroupMembers => &[A::AddUserToGroup, A::RemoveUserFromGroup],
+            Self::SetGroupStatus => match parameters.one("status") {
+                "disabled" => &[A::DisableGroup, A::EnableGroup],
+                _ => &[A::EnableGroup],
+            },
+            Self::GroupInfo => &[A::GetGroup],
+            Self::ListGroups => &[A::ListGroups],
+            Self::AddPolicy => &[A::CreatePolicy],
+            Self::RemovePolicy => &[A::DeletePolicy],
+            Self::PolicyInfo => &[A::GetPolicy],
+            Self::ListPolicies => &[A::ListUserPolicies],
+            Self::SetPolicies => &[A::AttachUserOrGroupPolicy],
+            Self::AttachPolicies
+            | Self::DetachPolicies
+            | Self::AttachInDirectory
+            | Self::DetachInDirectory => &[A::UpdatePolicyAssociation, A::AttachUserOrGroupPolicy],
+            Self::PolicyEntities | Self::DirectoryEntities => {
+                &[A::ListGroups, A::ListUsers, A::ListUserPolicies]
+            }
+            Self::UpdateAccessKey => &[A::UpdateServiceAccount],
+            Self::TemporaryKeyInfo => &[A::ListTemporaryAccounts],
+            Self::Export => &[A::ExportIam],
+            Self::Import | Self::ImportAndTell => &[A::ImportIam],
+            Self::AddAccessKey
+            | Self::AddAccessKeyInDirectory
+            | Self::RemoveAccessKey
+            | Self::ServiceAccountInfo
+            | Self::AccessKeyInfo
+            | Self::ListAccessKeys
+            | Self::ListAccessKeysOfUsers
+            | Self::ListAccessKeysInDirectory
+            | Self::ListAccessKeysOfOneInDirectory
+            | Self::ListAccessKeysOfProviders
+            | Self::RevokeTemporaryKeys => return Ok(()),
+        };
+        asking.check(needed)
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Failed(#[from] identity::Error),
+    #[error("no thread can be begun for what takes long: {0}")]
+    Aside(io::Error),
+}
+
+impl From<Reason> for Error {
+    fn from(reason: Reason) -> Self {
+        Self::Refused(reason.into())
+    }
+}
+
+impl From<Unchanged<Refusal>> for Error {
+    fn from(unchanged: Unchanged<Refusal>) -> Self {
+        match unchanged {
+            Unchanged::Refused(refusal) => refusal.into(),
+            Unchanged::Failed(error) => error.into(),
+        }
+    }
+}
+
+type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// A call, with everything that it is decided by.
+pub struct Context<'a> {
+    pub runtime: &'a RuntimeHandle,
+    pub identities: &'a Identities,
+    pub directories: &'a basalt_iam::providers::ldap::Client,
+    pub asking: &'a Asking<'a>,
+    /// By which it has signed.
+    pub secret: &'a Secret,
+    pub parameters: &'a Parameters,
+    /// Names that are root's, or of users whom a file declares.
+    pub is_reserved: &'a dyn Fn(&str) -> bool,
+    pub now_ms: u64,
+}
+
+impl Context<'_> {
+    /// Does what is asked, and gives out what is answered, nothing where that is nothing. The body is
+    /// as it was before it was sealed.
+    pub async fn run(&self, call: Call, body: Vec<u8>) -> Result<Vec<u8>> {
+        let outcome = self.perform(call, body).await;
+        // Clients take these for done, and whoever did it before may not have come to say so.
+        if let Err(Error::Refused(Refusal { reason, .. })) = &outcome
+            && match (call, reason) {
+                (_, Reason::PolicyUnchanged) | (Call::RemoveUser, Reason::NoSuchUser) => true,
+                (Call::RemoveAccessKey, Reason::NoSuchServiceAccount) => {
+                    self.asking.may(Action::RemoveServiceAccount)
+                }
+                _ => false,
+            }
+        {
+            self.publish().await?;
+        }
+        outcome
+    }
+
+    async fn perform(&self, call: Call, body: Vec<u8>) -> Result<Vec<u8>> {
+        let told = match call {
+            Call::AddUser => users::add(self, &body).await.map(done)?,
+            Call::RemoveUser => users::remove(self).await.map(done)?,
+            Call::SetUserStatus => users::set_status(self).await.map(done)?,
+            Call::UserInfo => users::info(self).await?,
+            Call::ListUsers => users::list(self).await?,
+            Call::UpdateGroupMembers => groups::update_members(self, &body).await.map(done)?,
+            Call::SetGroupStatus => groups::set_status(self).await.map(done)?,
+            Call::GroupInfo => groups::info(self).await?,
+            Call::ListGroups => groups::list(self).await?,
+            Call::AddPolicy => policies::add(self, &body).await.map(done)?,
+            Call::RemovePolicy => policies::remove(self).await.map(done)?,
+            Call::PolicyInfo => policies::info(self).await?,
+            Call::ListPolicies => policies::list(self).await?,
+            Call::SetPolicies => mapping::set(self).await.map(done)?,
+            Call::AttachPolicies => mapping::attach(self, &body).await?,
+            Call::DetachPolicies => mapping::detach(self, &body).await?,
+            Call::PolicyEntities => entities::tell(self).await?,
+            Call::AttachInDirectory => ldap::attach(self, &body).await?,
+            Call::DetachInDirectory => ldap::detach(self, &body).await?,
+            Call::DirectoryEntities => ldap::tell(self).await?,
+            Call::AddAccessKey => service_accounts::add(self, &body).await?,
+            Call::AddAccessKeyInDirectory => service_accounts::ldap::add(self, &body).await?,
+            Call::UpdateAccessKey => service_accounts::update(self, &body).await.map(done)?,
+            Call::RemoveAccessKey => service_accounts::remove(self).await.map(done)?,
+            Call::ServiceAccountInfo => list::service_account(self).await?,
+            Call::AccessKeyInfo => list::access_key(self).await?,
+            Call::ListAccessKeys => list::list(self).await?,
+            Call::ListAccessKeysOfUsers => list::of_users(self).await?,
+            Call::ListAccessKeysInDirectory => service_accounts::ldap::list(self).await?,
+            Call::ListAccessKeysOfOneInDirectory => service_accounts::ldap::of_one(self).await?,
+            Call::ListAccessKeysOfProviders => openid::list(self).await?,
+            Call::TemporaryKeyInfo => list::temporary_key(self).await?,
+            Call::RevokeTemporaryKeys => temporary::revoke(self).await.map(done)?,
+            Call::Export => return export::write(self).await,
+            Call::Import => import::read(self, body).await.map(drop).map(done)?,
+            Call::ImportAndTell => import::read(self, body).await?,
+        };
+        Ok(told.into_bytes())
+    }
+
+    /// What all policies of whoever asks say together. Those of users whom a file declares are not told.
+    pub async fn own_policy(&self) -> Result<Json> {
+        let user = self.asking.user;
+        if let Some(guest) = self.asking.guest {
+            return list::of_guest(self, guest).await;
+        }
+        match !self.identities.is_root(user) && (self.is_reserved)(user) {
+            true => Ok(combined([])),
+            false => list::of_parent(self, user).await,
+        }
+    }
+
+    /// Changes what is kept by that name; see [`Identities::change`].
+    async fn change<T: Kept>(
+        &self,
+        name: &str,
+        change: impl FnMut(Option<T>) -> Result<Option<T>, Refusal>,
+    ) -> Result<()> {
+        Ok(self.identities.change(name, change).await?)
+    }
+
+    /// Does what no core may wait for.
+    async fn aside<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
+        self.runtime.aside(work).await.map_err(Error::Aside)
+    }
+
+    /// Returns when what was changed binds everywhere.
+    async fn publish(&self) -> Result<()> {
+        Ok(self.identities.publish().await?)
+    }
+}
+
+/// Of a call that is answered by its status alone.
+fn done((): ()) -> String {
+    String::new()
+}
+
+/// The JSON of a body. Members that nobody knows are passed over, as by MinIO: newer clients send more.
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    serde_json::from_slice(body).map_err(|error| unreadable("", &error))
+}
+
+/// Says where it cannot be read, and not what stands there: that may be a secret, and refusals are logged.
+fn unreadable(what: &str, error: &serde_json::Error) -> Refusal {
+    let (line, column) = (error.line(), error.column());
+    let place = format!("{what}at line {line}, column {column}");
+    Refusal::because(Reason::BodyUnreadable, place)
+}
+
+/// Whether a policy or a group may have this name.
+fn check_name(name: &str) -> Result<(), Refusal> {
+    let is_plain = |one: char| !one.is_control() && !matches!(one, ',' | '/');
+    let is_good = !name.is_empty() && name.len() <= 256 && name.trim() == name;
+    match is_good && name.chars().all(is_plain) {
+        true => Ok(()),
+        false => Err(Reason::NameInvalid.into()),
+    }
+}
+
+/// `on` and `off` are as old as the API.
+fn status(text: &str) -> Result<bool, Refusal> {
+    match text {
+        "enabled" | "on" => Ok(true),
+        "disabled" | "off" => Ok(false),
+        _ => Err(Refusal::because(Reason::InvalidArgument, "a status is enabled or disabled")),
+    }
+}
+
+fn status_text(is_enabled: bool) -> &'static str {
+    if is_enabled { "enabled" } else { "disabled" }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_iam::policy::Verdict;
+
+    use super::*;
+
+    #[test]
+    fn every_call_is_found_by_its_line() {
+        for (method, path, call, carried, answered) in CALLS {
+            assert_eq!(Call::of(method, path), Some(call));
+            assert_eq!((call.carries(), call.answers()), (carried, answered), "{path}");
+            assert_eq!(Call::of("PATCH", path), None, "{path}");
+        }
+    }
+
+    /// Who may do nothing about others gets no further than the head, but for its own access keys.
+    #[test]
+    fn strangers_get_no_further_than_the_head() {
+        let verdict = &|_, _| Verdict::Silent;
+        let (access_key, user) = ("alice", "alice");
+        let asking =
+            Asking { access_key, user, guest: None, is_root: false, is_bound: false, verdict };
+        let parameters = Parameters::new([("accessKey".to_owned(), "bob".to_owned())]);
+        let open = CALLS.iter().map(|line| line.2);
+        let open: Vec<Call> =
+            open.filter(|call| call.check(&asking, &parameters).is_ok()).collect();
+        let expected = [
+            Call::AddAccessKey,
+            Call::AddAccessKeyInDirectory,
+            Call::RemoveAccessKey,
+            Call::ServiceAccountInfo,
+            Call::AccessKeyInfo,
+            Call::ListAccessKeys,
+            Call::ListAccessKeysOfUsers,
+            Call::ListAccessKeysInDirectory,
+            Call::ListAccessKeysOfOneInDirectory,
+            Call::ListAccessKeysOfProviders,
+            Call::RevokeTemporaryKeys,
+        ];
+        assert_eq!(open, expected);
+        let own = Parameters::new([("accessKey".to_owned(), "alice".to_owned())]);
+        assert!(Call::AddUser.check(&asking, &own).is_ok(), "its own secret");
+        assert!(Call::RemoveUser.check(&asking, &own).is_err());
+    }
+
+    #[test]
+    fn names_are_those_that_lists_and_paths_can_hold() {
+        for name in ["admins", "Domain Users", "a=b", "éà"] {
+            assert!(check_name(name).is_ok(), "{name}");
+        }
+        for name in ["", " a", "a ", "a,b", "a/b", "a\nb", &"a".repeat(257)] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+    }
+}

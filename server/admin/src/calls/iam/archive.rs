@@ -1,0 +1,178 @@
+//! All identities in one zip, as `mc admin cluster iam export` writes it for MinIO: [`export`] and [`import`] take
+//! users from one server to another, be it of the other kind.
+//!
+//! The documents hold secrets in the clear. Whatever comes in is as strange as its sender likes: it is read within
+//! bounds, and every item in it has to pass what a call of its own would.
+
+pub(crate) mod export;
+pub(crate) mod import;
+
+use std::collections::BTreeMap;
+
+use basalt_iam::policy::Json;
+use basalt_wire::admin::error::Refusal;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{Result, unreadable};
+use crate::calls::archive;
+
+const FOLDER: &str = "iam-assets/";
+
+#[derive(Default)]
+#[cfg_attr(test, derive(Debug, PartialEq, Eq))]
+struct Documents {
+    policies: BTreeMap<String, Json>,
+    users: BTreeMap<String, UserEntry>,
+    groups: BTreeMap<String, GroupEntry>,
+    keys: BTreeMap<String, KeyEntry>,
+    of_users: BTreeMap<String, Mapping>,
+    of_groups: BTreeMap<String, Mapping>,
+    /// Of people whom a directory or a provider knows.
+    of_others: BTreeMap<String, Mapping>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Debug, PartialEq, Eq))]
+#[serde(rename_all = "camelCase", default)]
+struct UserEntry {
+    secret_key: String,
+    status: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Debug, PartialEq, Eq))]
+#[serde(rename_all = "camelCase", default)]
+struct GroupEntry {
+    version: u32,
+    status: String,
+    members: Option<Vec<String>>,
+    updated_at: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Debug, PartialEq, Eq))]
+#[serde(rename_all = "camelCase", default)]
+struct KeyEntry {
+    parent: String,
+    access_key: String,
+    secret_key: String,
+    session_policy: Option<Json>,
+    status: String,
+    name: String,
+    description: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiration: Option<String>,
+    /// Of its parent in a directory.
+    groups: Option<Vec<String>>,
+    claims: Option<Claims>,
+}
+
+/// What is said of a key whose parent a directory knows; of others these are empty.
+#[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Debug, PartialEq, Eq))]
+#[serde(rename_all = "camelCase", default)]
+struct Claims {
+    ldap_user: String,
+    ldap_actual_user: String,
+    /// By which it signs in.
+    ldap_username: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Debug, PartialEq, Eq))]
+#[serde(rename_all = "camelCase", default)]
+struct Mapping {
+    version: u32,
+    /// Names, separated by commas.
+    policy: String,
+    updated_at: String,
+}
+
+impl Mapping {
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.policy.split(',').map(str::trim).filter(|name| !name.is_empty())
+    }
+}
+
+impl Documents {
+    fn read(archive: &[u8]) -> Result<Self, Refusal> {
+        let is_ours = |path: &str| path.starts_with(FOLDER);
+        let documents = archive::read(archive, is_ours, archive::BYTES_MAX)?;
+        let documents: BTreeMap<String, Vec<u8>> = documents.into_iter().collect();
+        Ok(Self {
+            policies: document(&documents, "policies")?,
+            users: document(&documents, "users")?,
+            groups: document(&documents, "groups")?,
+            keys: document(&documents, "svcaccts")?,
+            of_users: document(&documents, "user_mappings")?,
+            of_groups: document(&documents, "group_mappings")?,
+            of_others: document(&documents, "stsuser_mappings")?,
+        })
+    }
+
+    fn write(&self) -> Vec<u8> {
+        let documents = [
+            ("policies", serde_json::to_vec(&self.policies)),
+            ("users", serde_json::to_vec(&self.users)),
+            ("groups", serde_json::to_vec(&self.groups)),
+            ("svcaccts", serde_json::to_vec(&self.keys)),
+            ("user_mappings", serde_json::to_vec(&self.of_users)),
+            ("group_mappings", serde_json::to_vec(&self.of_groups)),
+            ("stsuser_mappings", serde_json::to_vec(&self.of_others)),
+        ];
+        let written = |(name, text): (&str, serde_json::Result<Vec<u8>>)| {
+            (path(name), text.expect("names are texts"))
+        };
+        archive::write(documents.map(written))
+    }
+}
+
+/// One of the documents; one that is not there is empty.
+fn document<T: DeserializeOwned>(
+    documents: &BTreeMap<String, Vec<u8>>,
+    name: &str,
+) -> Result<BTreeMap<String, T>, Refusal> {
+    let Some(text) = documents.get(&path(name)) else { return Ok(BTreeMap::new()) };
+    let map: Option<_> = serde_json::from_slice(text)
+        .map_err(|error| unreadable(&format!("{name}.json "), &error))?;
+    Ok(map.unwrap_or_default())
+}
+
+fn path(name: &str) -> String {
+    format!("{FOLDER}{name}.json")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::calls::archive;
+
+    #[test]
+    fn documents_come_back() {
+        let mapping = Mapping { version: 1, policy: "a,b".to_owned(), updated_at: String::new() };
+        let user = UserEntry { secret_key: "secret".to_owned(), status: "enabled".to_owned() };
+        let documents = Documents {
+            policies: [("p".to_owned(), Json::Null)].into(),
+            users: [("ann".to_owned(), user)].into(),
+            of_users: [("ann".to_owned(), mapping)].into(),
+            ..Documents::default()
+        };
+        assert_eq!(Documents::read(&documents.write()), Ok(documents));
+    }
+
+    fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {
+        archive::write(files.iter().map(|(name, text)| ((*name).to_owned(), text.to_vec())))
+    }
+
+    #[test]
+    fn what_is_missing_is_empty_and_what_is_strange_refused() {
+        let others = archive(&[("other/users.json", b"{"), ("iam-assets/groups.json", b"null")]);
+        assert_eq!(Documents::read(&others), Ok(Documents::default()));
+        for strange in [&b"no zip"[..], b"", &archive(&[("iam-assets/users.json", b"[1]")])] {
+            assert!(Documents::read(strange).is_err());
+        }
+        let whole = archive(&[("iam-assets/users.json", &[b' '; 4096])]);
+        assert!(Documents::read(&whole[..whole.len() / 2]).is_err(), "cut");
+    }
+}

@@ -1,0 +1,334 @@
+//! What another server had, put beside what is here. Each item is taken or not by itself, and whoever sent it is
+//! told which were not, and why.
+//!
+//! Invariant: nobody may do more for something that was not taken, which may have held a denial.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{AccessKey, DirectoryEntry, Group, User};
+use basalt_iam::policy::Json;
+use basalt_iam::providers::Guest;
+use basalt_iam::providers::ldap::Dn;
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::secret::Secret;
+use futures_util::{StreamExt, stream};
+use serde_json::{Value, json};
+
+use super::{Documents, GroupEntry, KeyEntry, Mapping, UserEntry};
+use crate::calls::iam::policies::{self, mapping, no_such_policy};
+use crate::calls::iam::service_accounts::ldap::still_known;
+use crate::calls::iam::service_accounts::{check_reach, moment, no_such_parent, policy};
+use crate::calls::iam::users::{self, check_access_key, check_secret, no_such_user};
+use crate::calls::iam::{Context, Error, Result, check_name, groups, status};
+
+/// Drives flush what comes at the same time together.
+const ITEMS_AT_ONCE: usize = 64;
+
+/// A policy that denies everything. It stands for policies and groups whose names cannot be here.
+const NOT_IMPORTED: &str = "not-imported";
+
+/// What was done with each item, by madmin's names for their kinds.
+#[derive(Debug, Default)]
+struct Told {
+    added: BTreeMap<&'static str, Vec<Value>>,
+    skipped: BTreeMap<&'static str, Vec<Value>>,
+    failed: BTreeMap<&'static str, Vec<Value>>,
+}
+
+impl Told {
+    /// Where the store fails, the import ends: whoever sent it can send it again.
+    fn note(
+        &mut self,
+        kind: &'static str,
+        name: &str,
+        item: Value,
+        done: Result<()>,
+    ) -> Result<()> {
+        match done {
+            Ok(()) => self.added.entry(kind).or_default().push(item),
+            // The reason stands with the name: clients show that alone.
+            Err(Error::Refused(refusal)) => {
+                let failed = json!({ "name": format!("{name}: {refusal}") });
+                self.failed.entry(kind).or_default().push(failed);
+            }
+            Err(error @ (Error::Failed(_) | Error::Aside(_))) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// What the documents say of one user, together.
+#[derive(Default)]
+struct Person<'a> {
+    entry: Option<&'a UserEntry>,
+    groups: Vec<&'a str>,
+    policies: Option<Vec<String>>,
+    lacks_group: bool,
+}
+
+/// Answers what was done.
+pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<String> {
+    let documents = context.aside(move || Documents::read(&archive)).await??;
+    let mut told = Told::default();
+    for (name, document) in &documents.policies {
+        let put = put_policy(context, name, document).await;
+        told.note("policies", name, name.as_str().into(), put)?;
+    }
+    let known: BTreeSet<String> = policies::every(context).await?.into_keys().collect();
+    let mut held = |kind, name: &str, mapping: &Mapping| {
+        let (mut names, unknown): (Vec<String>, Vec<String>) =
+            mapping.names().map(str::to_owned).partition(|name| known.contains(name));
+        if unknown.is_empty() {
+            return told.note(kind, name, json!({ name: &names }), Ok(())).map(|()| Some(names));
+        }
+        // Any other stood for nothing there either.
+        if unknown.iter().any(|name| documents.policies.contains_key(name)) {
+            names.push(NOT_IMPORTED.to_owned());
+        }
+        let message = format!("There are no policies {unknown:?}; it gets {names:?}.").into();
+        told.note(kind, name, Value::Null, Err(Refusal { message, ..no_such_policy() }.into()))?;
+        Ok(Some(names).filter(|names| !names.is_empty()))
+    };
+    let mut of_groups = BTreeMap::new();
+    for (name, mapping) in &documents.of_groups {
+        of_groups.insert(name.as_str(), held("groupPolicies", name, mapping)?);
+    }
+    let mut people: BTreeMap<&str, Person<'_>> = BTreeMap::new();
+    for (name, mapping) in &documents.of_users {
+        people.entry(name).or_default().policies = held("userPolicies", name, mapping)?;
+    }
+    let mut of_directory = Vec::new();
+    for (name, mapping) in documents.of_others.iter().filter(|(name, _)| Dn::parse(name).is_some())
+    {
+        let policies = held("stsPolicies", name, mapping)?;
+        of_directory.extend(policies.map(|policies| (name.as_str(), false, policies)));
+    }
+    for (name, entry) in &documents.users {
+        people.entry(name).or_default().entry = Some(entry);
+    }
+    for (name, group) in &documents.groups {
+        let put = put_group(context, name, group, of_groups.remove(name.as_str()).flatten()).await;
+        if put.is_err() {
+            policies::keep_place(context, NOT_IMPORTED, true).await?;
+        }
+        for member in group.members.iter().flatten() {
+            let person = people.entry(member).or_default();
+            person.groups.extend(put.is_ok().then_some(name.as_str()));
+            person.lacks_group |= put.is_err();
+        }
+        told.note("groups", name, name.as_str().into(), put)?;
+    }
+    let put = people
+        .iter()
+        .map(|(name, person)| async { (*name, put_person(context, name, person).await) });
+    let mut done = pin!(stream::iter(put).buffered(ITEMS_AT_ONCE));
+    while let Some((name, put)) = done.next().await {
+        told.note("users", name, name.into(), put)?;
+    }
+    // Of groups that are not in the archive themselves.
+    let groups = of_groups.into_iter().filter_map(|(name, held)| Some((name, true, held?)));
+    for (name, is_group, policies) in of_directory.into_iter().chain(groups) {
+        put_entry(context, name, is_group, policies).await?;
+    }
+    let mut good = Vec::with_capacity(documents.keys.len());
+    for (name, entry) in &documents.keys {
+        match moment(entry.expiration.as_deref()) {
+            Ok(Some(expires_ms)) if expires_ms <= context.now_ms => {
+                told.skipped.entry("serviceAccounts").or_default().push(name.as_str().into());
+            }
+            // Root has its user's name here, and it would be root's.
+            _ if context.identities.is_root(&entry.parent)
+                && documents.users.contains_key(&entry.parent) =>
+            {
+                told.note(
+                    "serviceAccounts",
+                    name,
+                    name.as_str().into(),
+                    Err(Reason::Reserved.into()),
+                )?;
+            }
+            expires => good.push((name, entry, expires)),
+        }
+    }
+    let put = good.into_iter().map(|(name, entry, expires)| async move {
+        (name.as_str(), put_key(context, name, entry, expires).await)
+    });
+    let mut done = pin!(stream::iter(put).buffered(ITEMS_AT_ONCE));
+    while let Some((name, put)) = done.next().await {
+        told.note("serviceAccounts", name, name.into(), put)?;
+    }
+    let others = documents.of_others.iter().filter(|(name, _)| Dn::parse(name).is_none());
+    let others: Vec<Value> =
+        others.map(|(name, mapping)| json!({ name: [&mapping.policy] })).collect();
+    if !others.is_empty() {
+        told.skipped.insert("stsPolicies", others);
+    }
+    forget_vanished(context, &documents, &known).await?;
+    context.publish().await?;
+    let Told { added, skipped, failed } = told;
+    Ok(json!({"skipped": skipped, "removed": {}, "added": added, "failed": failed}).to_string())
+}
+
+async fn put_policy(context: &Context<'_>, name: &str, document: &Json) -> Result<()> {
+    let mut refusal = match policies::put(context, name, document.clone()).await {
+        Err(Error::Refused(refusal)) => refusal,
+        outcome => return outcome,
+    };
+    let may_deny = document.to_string().to_ascii_lowercase().contains("deny");
+    let (place, may_deny) = check_name(name).map_or((NOT_IMPORTED, true), |()| (name, may_deny));
+    policies::keep_place(context, place, may_deny).await?;
+    let does = if may_deny { "denies everything" } else { "allows nothing" };
+    refusal.message = format!(
+        "{} Its holders get a policy {place} that {does}, unless one of that name was here.",
+        refusal.message
+    )
+    .into();
+    Err(refusal.into())
+}
+
+/// Policies of somebody whom a directory knows.
+async fn put_entry(
+    context: &Context<'_>,
+    name: &str,
+    is_group: bool,
+    policies: Vec<String>,
+) -> Result<()> {
+    let Some(dn) = Dn::parse(name) else { return Ok(()) };
+    let entry = DirectoryEntry { is_group, policies, updated_ms: context.now_ms };
+    context.change(&dn.to_string(), |_| Ok(Some(entry.clone()))).await
+}
+
+async fn put_group(
+    context: &Context<'_>,
+    name: &str,
+    entry: &GroupEntry,
+    policies: Option<Vec<String>>,
+) -> Result<()> {
+    check_name(name)?;
+    let enabled = status(&entry.status)?;
+    let put = |before: Option<Group>| {
+        let before = before.unwrap_or_default();
+        let policies = policies.clone().unwrap_or(before.policies);
+        Ok(Some(Group { enabled, policies, updated_ms: context.now_ms }))
+    };
+    context.change(name, put).await
+}
+
+async fn put_person(context: &Context<'_>, name: &str, person: &Person<'_>) -> Result<()> {
+    if (context.is_reserved)(name) {
+        return Err(Reason::Reserved.into());
+    }
+    if person.entry.is_some() {
+        check_access_key(name)?;
+        crate::calls::iam::users::check_no_access_key(context, name).await?;
+    }
+    let put = |before: Option<User>| {
+        let mut user = match person.entry {
+            Some(entry) => users::put(before, &entry.secret_key, &entry.status, context.now_ms)?,
+            None => before.ok_or_else(no_such_user)?,
+        };
+        for group in &person.groups {
+            if !user.groups.iter().any(|there| there == group) {
+                user.groups.push((*group).to_owned());
+            }
+        }
+        if let Some(policies) = &person.policies {
+            user.policies.clone_from(policies);
+        }
+        if person.lacks_group && !user.policies.iter().any(|there| there == NOT_IMPORTED) {
+            user.policies.push(NOT_IMPORTED.to_owned());
+        }
+        Ok(Some(user))
+    };
+    context.change(name, put).await?;
+    let message = format!(
+        "A group of it was not taken: it is there, and denied everything by the policy {NOT_IMPORTED}."
+    );
+    match person.lacks_group {
+        true => Err(Refusal { reason: Reason::NameInvalid, message: message.into() }.into()),
+        false => Ok(()),
+    }
+}
+
+/// Whose the key is, where a directory knows that one.
+async fn guest_of(context: &Context<'_>, entry: &KeyEntry) -> Result<Option<Guest>> {
+    let Some(claims) = entry.claims.as_ref().filter(|claims| !claims.ldap_user.is_empty()) else {
+        return Ok(None);
+    };
+    if context.identities.providers().await?.ldap.is_none() {
+        let remedy = "set up the directory of its owner first, and import again";
+        return Err(Refusal::because(Reason::DirectoryMissing, remedy).into());
+    }
+    still_known(context, &entry.parent, &claims.ldap_username).await.map(Some)
+}
+
+async fn put_key(
+    context: &Context<'_>,
+    name: &str,
+    entry: &KeyEntry,
+    expires_ms: Result<Option<u64>, Refusal>,
+) -> Result<()> {
+    let identities = context.identities;
+    let guest = guest_of(context, entry).await?;
+    let parent = guest.as_ref().map_or(&entry.parent, |guest| &guest.name).clone();
+    let is_roots = guest.is_none() && identities.is_root(&parent);
+    check_reach(context.asking, &parent, is_roots)?;
+    check_access_key(name)?;
+    check_secret(&entry.secret_key)?;
+    if (context.is_reserved)(name) || identities.read::<User>(name).await?.is_some() {
+        return Err(Reason::AccessKeyTaken.into());
+    }
+    let has_parent = async || {
+        Ok::<_, Error>(
+            is_roots || guest.is_some() || identities.read::<User>(&entry.parent).await?.is_some(),
+        )
+    };
+    if !has_parent().await? {
+        return Err(no_such_parent(&entry.parent).into());
+    }
+    let key = AccessKey {
+        parent,
+        of_root: is_roots,
+        secret: Secret::new(entry.secret_key.as_str()),
+        enabled: status(&entry.status)?,
+        policy: entry.session_policy.clone().map_or(Ok(None), policy)?,
+        expires_ms: expires_ms?,
+        name: entry.name.clone(),
+        description: entry.description.clone(),
+        created_ms: context.now_ms,
+        guest: guest.clone(),
+    };
+    let put = |before: Option<AccessKey>| match before {
+        Some(before) if before.parent != key.parent => Err(Reason::AccessKeyTaken.into()),
+        _ => Ok(Some(key.clone())),
+    };
+    context.change(name, put).await?;
+    // It may have been removed meanwhile.
+    if !has_parent().await? {
+        context.change::<AccessKey>(name, |_| Ok(None)).await?;
+        return Err(no_such_parent(&entry.parent).into());
+    }
+    Ok(())
+}
+
+/// Whatever somebody has removed while it was referred to is forgotten: see [`crate::calls::iam`].
+async fn forget_vanished(
+    context: &Context<'_>,
+    documents: &Documents,
+    known: &BTreeSet<String>,
+) -> Result<()> {
+    let there = policies::every(context).await?;
+    for policy in known.iter().filter(|name| !there.contains_key(*name)) {
+        mapping::forget(context, policy).await?;
+    }
+    for (name, group) in &documents.groups {
+        if check_name(name).is_ok() && context.identities.read::<Group>(name).await?.is_none() {
+            let members = group.members.as_deref().unwrap_or_default();
+            groups::remove_members(context, name, members).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! Groups: what several users have in common. Who is in one stands with the users.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{Group, User};
+use basalt_iam::policy::Action;
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::date::iso;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::users::{self, no_such_user};
+use super::{Context, Result, check_name, parse, status, status_text};
+
+#[derive(Deserialize)]
+struct Wanted {
+    #[serde(default)]
+    group: String,
+    /// `null` too.
+    members: Option<Vec<String>>,
+    #[serde(default, rename = "isRemove")]
+    removes: bool,
+}
+
+/// Adds or removes members. To remove none removes the group itself, which must be empty.
+pub(super) async fn update_members(context: &Context<'_>, body: &[u8]) -> Result<()> {
+    let Wanted { group, members, removes } = parse(body)?;
+    let members = members.unwrap_or_default();
+    // MinIO has both rights in one; whoever has only that to remove does only that here.
+    let needed = match removes {
+        false => &[Action::AddUserToGroup][..],
+        true => &[Action::RemoveUserFromGroup, Action::AddUserToGroup],
+    };
+    context.asking.check(needed)?;
+    for member in &members {
+        if (context.is_reserved)(member) {
+            return Err(Reason::NotAllowed.into());
+        }
+        users::find(context, member).await?;
+    }
+    match (removes, members.is_empty()) {
+        (false, _) => add_members(context, &group, &members).await?,
+        (true, false) => {
+            find(context, &group).await?;
+            remove_members(context, &group, &members).await?;
+        }
+        (true, true) => remove(context, &group).await?,
+    }
+    context.publish().await
+}
+
+async fn add_members(context: &Context<'_>, group: &str, members: &[String]) -> Result<()> {
+    check_name(group)?;
+    let make = |before: Option<Group>| {
+        let new = || Group { enabled: true, ..Group::default() };
+        Ok(Some(Group { updated_ms: context.now_ms, ..before.unwrap_or_else(new) }))
+    };
+    context.change(group, make).await?;
+    for member in members {
+        let join = |before: Option<User>| {
+            let mut user = before.ok_or_else(no_such_user)?;
+            if !user.groups.iter().any(|there| there == group) {
+                user.groups.push(group.to_owned());
+            }
+            Ok(Some(user))
+        };
+        context.change(member, join).await?;
+    }
+    // Somebody may have removed it meanwhile, having seen it empty.
+    if context.identities.read::<Group>(group).await?.is_none() {
+        remove_members(context, group, members).await?;
+        return Err(no_such_group().into());
+    }
+    Ok(())
+}
+
+pub(super) async fn remove_members(
+    context: &Context<'_>,
+    group: &str,
+    members: &[String],
+) -> Result<()> {
+    for member in members {
+        let leave = |before: Option<User>| {
+            Ok(before.map(|mut user| {
+                user.groups.retain(|there| there != group);
+                user
+            }))
+        };
+        context.change(member, leave).await?;
+    }
+    Ok(())
+}
+
+async fn remove(context: &Context<'_>, group: &str) -> Result<()> {
+    find(context, group).await?;
+    if !members_of(context, group).await?.is_empty() {
+        let what = "Specified group is not empty - cannot remove it";
+        return Err(Refusal::because(Reason::GroupNotEmpty, what).into());
+    }
+    context.change::<Group>(group, |_| Ok(None)).await?;
+    // Whoever joined meanwhile would be in the next group of that name.
+    let late = members_of(context, group).await?;
+    remove_members(context, group, &late).await
+}
+
+pub(super) async fn set_status(context: &Context<'_>) -> Result<()> {
+    let enabled = status(context.parameters.one("status"))?;
+    let set = |before: Option<Group>| {
+        let group = before.ok_or_else(no_such_group)?;
+        Ok(Some(Group { enabled, updated_ms: context.now_ms, ..group }))
+    };
+    context.change(context.parameters.one("group"), set).await?;
+    context.publish().await
+}
+
+pub(super) async fn info(context: &Context<'_>) -> Result<String> {
+    let name = context.parameters.one("group");
+    let group = find(context, name).await?;
+    let told = json!({
+        "name": name,
+        "status": status_text(group.enabled),
+        "members": members_of(context, name).await?,
+        "policy": group.policies.join(","),
+        "updatedAt": iso(group.updated_ms),
+    });
+    Ok(told.to_string())
+}
+
+pub(super) async fn list(context: &Context<'_>) -> Result<String> {
+    let groups = context.identities.list::<Group>().await?;
+    Ok(json!(groups.into_iter().map(|(name, _)| name).collect::<Vec<String>>()).to_string())
+}
+
+pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Group> {
+    let group = match check_name(name) {
+        Ok(()) => context.identities.read::<Group>(name).await?,
+        Err(_) => None,
+    };
+    group.ok_or_else(|| no_such_group().into())
+}
+
+async fn members_of(context: &Context<'_>, group: &str) -> Result<Vec<String>> {
+    let users = context.identities.list_with::<User>(&[group]).await?;
+    let is_in = |user: &User| user.groups.iter().any(|there| there == group);
+    Ok(users.into_iter().filter(|(_, user)| is_in(user)).map(|(name, _)| name).collect())
+}
+
+pub(super) fn no_such_group() -> Refusal {
+    Refusal::because(Reason::NoSuchGroup, "Specified group does not exist")
+}

@@ -1,0 +1,169 @@
+//! Policies by name: documents that users and groups refer to. [`mapping`] says who refers to which,
+//! [`entities`] tells that from either side.
+
+pub(crate) mod entities;
+pub(crate) mod mapping;
+
+use std::collections::BTreeMap;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::NamedPolicy;
+use basalt_iam::policy::written;
+use basalt_iam::policy::{BUILTIN, DENIAL, Home, Json, POLICY_BYTES_MAX, Policy, check_cost};
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::date::iso;
+use serde::Serialize;
+
+use super::{Context, Result, check_name};
+
+/// A document that an identity may go by, as it is kept and told.
+pub(super) fn understood(document: Json) -> Result<Json, Refusal> {
+    let invalid = |reason: String| Refusal {
+        reason: Reason::PolicyMalformed,
+        message: format!("The policy is not valid: {reason}.").into(),
+    };
+    // The length comes first: it bounds the work of the other checks.
+    let stored = written(document.clone());
+    let length = stored.to_string().len();
+    if length > POLICY_BYTES_MAX {
+        return Err(invalid(format!("it has {length} bytes; {POLICY_BYTES_MAX} are allowed")));
+    }
+    Policy::of_json(&document, Home::User).map_err(|flaw| invalid(flaw.reason))?;
+    check_cost(&document).map_err(invalid)?;
+    Ok(stored)
+}
+
+pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
+    let name = context.parameters.one("name");
+    if name.contains(',') {
+        return Err(Reason::PolicyNameInvalid.into());
+    }
+    let invalid = |reason| Refusal { reason: Reason::PolicyMalformed, message: reason };
+    let document = Json::parse_saved(body).map_err(|reason| invalid(reason.into()))?;
+    let has_version = |(name, value): &(String, Json)| {
+        name == "Version" && !matches!(value, Json::Text(version) if version.is_empty())
+    };
+    if !matches!(&document, Json::Object(members) if members.iter().any(has_version)) {
+        return Err(invalid("The policy must contain a valid version string".into()).into());
+    }
+    if let Err(flaw) = Policy::of_json(&document, Home::User) {
+        let reason = flaw.with_line(&document, body).reason;
+        return Err(invalid(format!("The policy is not valid: {reason}.").into()).into());
+    }
+    put(context, name, document).await?;
+    context.publish().await
+}
+
+/// Keeps a document by that name. One that says what is there from the start stands for itself.
+pub(super) async fn put(context: &Context<'_>, name: &str, document: Json) -> Result<()> {
+    check_name(name)?;
+    let document = understood(document)?.to_string();
+    let parse = |text: &str| Policy::parse(text.as_bytes(), Home::User);
+    if BUILTIN.iter().any(|(there, text)| *there == name && parse(text) == parse(&document)) {
+        return context.change::<NamedPolicy>(name, |_| Ok(None)).await;
+    }
+    let put = |before: Option<NamedPolicy>| {
+        let (document, updated_ms) = (document.clone(), context.now_ms);
+        let created_ms = before.map_or(updated_ms, |policy| policy.created_ms);
+        Ok(Some(NamedPolicy { document, created_ms, updated_ms }))
+    };
+    context.change(name, put).await
+}
+
+/// Keeps the place of a policy that cannot be had, unless a real one is kept by that name. Those who have it get nothing
+/// by it, and where it `may_deny` something, nothing at all.
+pub(super) async fn keep_place(context: &Context<'_>, name: &str, may_deny: bool) -> Result<()> {
+    const NOTHING: &str = r#"{"Version":"2012-10-17","Statement":[]}"#;
+    let document = if may_deny { DENIAL } else { NOTHING }.to_owned();
+    let kept = NamedPolicy { document, created_ms: context.now_ms, updated_ms: context.now_ms };
+    let put = |before: Option<NamedPolicy>| {
+        Ok(before.filter(|before| before.document != NOTHING).or_else(|| Some(kept.clone())))
+    };
+    context.change(name, put).await
+}
+
+/// One that is there from the start comes back as it was.
+pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
+    let name = context.parameters.one("name");
+    if check_name(name).is_err() {
+        return Err(no_such_policy().into());
+    }
+    if !mapping::holders(context, name).await?.is_empty() {
+        return Err(Reason::PolicyInUse.into());
+    }
+    context.change::<NamedPolicy>(name, |_| Ok(None)).await?;
+    // Whoever got it meanwhile would get the next policy of that name.
+    if find(context, name).await?.is_none() {
+        mapping::forget(context, name).await?;
+    }
+    context.publish().await
+}
+
+/// With `v=2` the policy stands among its name and its dates.
+pub(super) async fn info(context: &Context<'_>) -> Result<String> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Told<'a> {
+        policy_name: &'a str,
+        policy: Json,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        create_date: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        update_date: Option<String>,
+    }
+    let name = context.parameters.one("name");
+    if name.contains(',') {
+        return Err(Reason::OnePolicy.into());
+    }
+    let kept = find(context, name).await?.ok_or_else(no_such_policy)?;
+    let policy = read(&kept.document);
+    let date = |ms: u64| (ms > 0).then(|| iso(ms));
+    let (create_date, update_date) = (date(kept.created_ms), date(kept.updated_ms));
+    Ok(match context.parameters.one("v") {
+        "" => indented(&policy),
+        "2" => indented(&Told { policy_name: name, policy, create_date, update_date }),
+        _ => return Err(Refusal::because(Reason::InvalidArgument, "v is 2, or absent").into()),
+    })
+}
+
+pub(super) async fn list(context: &Context<'_>) -> Result<String> {
+    Ok(serde_json::to_string(&every(context).await?).expect("names are texts"))
+}
+
+/// All documents there are, by name.
+pub(super) async fn every(context: &Context<'_>) -> Result<BTreeMap<String, Json>> {
+    let builtin = BUILTIN.iter().map(|(name, document)| ((*name).to_owned(), read(document)));
+    let mut all: BTreeMap<String, Json> = builtin.collect();
+    for (name, kept) in context.identities.list::<NamedPolicy>().await? {
+        all.insert(name, read(&kept.document));
+    }
+    Ok(all)
+}
+
+/// The policy of that name, be it one that is there from the start.
+pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Option<NamedPolicy>> {
+    if check_name(name).is_err() {
+        return Ok(None);
+    }
+    let kept = context.identities.read::<NamedPolicy>(name).await?;
+    let builtin = || {
+        let (_, document) = BUILTIN.iter().find(|(there, _)| *there == name)?;
+        Some(NamedPolicy { document: (*document).to_owned(), ..NamedPolicy::default() })
+    };
+    Ok(kept.or_else(builtin))
+}
+
+pub(super) fn no_such_policy() -> Refusal {
+    Refusal::because(Reason::NoSuchPolicy, "Specified canned policy does not exist")
+}
+
+/// A document that is kept: it was understood once.
+pub(super) fn read(document: &str) -> Json {
+    Json::parse(document.as_bytes()).unwrap_or(Json::Null)
+}
+
+/// For people, who read it in `mc`.
+pub(super) fn indented(value: &impl Serialize) -> String {
+    serde_json::to_string_pretty(value).expect("names are texts")
+}

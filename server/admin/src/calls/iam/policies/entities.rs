@@ -1,0 +1,162 @@
+//! `mc admin policy entities`: who has which policies, asked by user, by group or by policy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{Group, User};
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::admin::call::Parameters;
+use basalt_wire::date::iso;
+use serde::Serialize;
+
+use crate::calls::iam::{Context, Result};
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Told {
+    timestamp: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    user_mappings: Vec<OfUser>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    group_mappings: Vec<OfGroup>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    policy_mappings: Vec<OfPolicy>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct OfUser {
+    user: String,
+    policies: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    member_of_mappings: Vec<OfGroup>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct OfGroup {
+    group: String,
+    policies: Vec<String>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+struct OfPolicy {
+    policy: String,
+    users: Vec<String>,
+    groups: Vec<String>,
+}
+
+pub(crate) async fn tell(context: &Context<'_>) -> Result<String> {
+    let (identities, asked) = (context.identities, context.parameters);
+    let groups = identities.list::<Group>().await?;
+    let policies: Vec<&str> = asked.all("policy").collect();
+    let asks_some = asked.all("user").chain(asked.all("group")).next().is_some();
+    let mut users: BTreeMap<String, User> = match (&policies[..], asks_some) {
+        ([], true) => BTreeMap::new(),
+        ([], false) => identities.list().await?.into_iter().collect(),
+        (policies, _) => identities.list_with(policies).await?.into_iter().collect(),
+    };
+    for name in asked.all("user") {
+        let user = identities.read::<User>(name).await?;
+        users.extend(user.map(|user| (name.to_owned(), user)));
+    }
+    let users: Vec<(String, User)> = users.into_iter().collect();
+    Ok(tell_of(context, asked, &users, &groups))
+}
+
+pub(crate) fn tell_of(
+    context: &Context<'_>,
+    asked: &Parameters,
+    users: &[(String, User)],
+    groups: &[(String, Group)],
+) -> String {
+    let told = Told { timestamp: iso(context.now_ms), ..of(asked, users, groups) };
+    serde_json::to_string(&told).expect("texts")
+}
+
+/// Without any name, all policies are told about.
+fn of(asked: &Parameters, users: &[(String, User)], groups: &[(String, Group)]) -> Told {
+    let [of_users, of_groups, of_policies] =
+        ["user", "group", "policy"].map(|name| asked.all(name).collect::<BTreeSet<&str>>());
+    let asks_all = of_users.is_empty() && of_groups.is_empty() && of_policies.is_empty();
+    let group = |(name, group): &(String, Group)| {
+        let policies = sorted(&group.policies);
+        (!policies.is_empty()).then(|| OfGroup { group: name.clone(), policies })
+    };
+    let user = |(name, user): &(String, User)| {
+        let its_groups = groups.iter().filter(|(group, _)| user.groups.contains(group));
+        let member_of_mappings: Vec<OfGroup> = its_groups.filter_map(group).collect();
+        let policies = sorted(&user.policies);
+        let has_any = !policies.is_empty() || !member_of_mappings.is_empty();
+        has_any.then(|| OfUser { user: name.clone(), policies, member_of_mappings })
+    };
+    let mut policies: BTreeMap<&str, OfPolicy> = BTreeMap::new();
+    let is_told = |policy: &&String| asks_all || of_policies.contains(policy.as_str());
+    for (name, user) in users {
+        for policy in user.policies.iter().filter(is_told) {
+            policies.entry(policy).or_default().users.push(name.clone());
+        }
+    }
+    for (name, group) in groups {
+        for policy in group.policies.iter().filter(is_told) {
+            policies.entry(policy).or_default().groups.push(name.clone());
+        }
+    }
+    let named = |(policy, of): (&str, OfPolicy)| OfPolicy { policy: policy.to_owned(), ..of };
+    Told {
+        timestamp: String::new(),
+        user_mappings: users
+            .iter()
+            .filter(|(name, _)| of_users.contains(name.as_str()))
+            .filter_map(user)
+            .collect(),
+        group_mappings: groups
+            .iter()
+            .filter(|(name, _)| of_groups.contains(name.as_str()))
+            .filter_map(group)
+            .collect(),
+        policy_mappings: policies.into_iter().map(named).collect(),
+    }
+}
+
+fn sorted(names: &[String]) -> Vec<String> {
+    let mut names = names.to_vec();
+    names.sort_unstable();
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn texts(text: &str) -> Vec<String> {
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn each_side_is_told_of_the_other() {
+        let user = |name: &str, policies, groups| {
+            let (policies, groups) = (texts(policies), texts(groups));
+            (name.to_owned(), User { policies, groups, ..User::default() })
+        };
+        let users = [user("alice", "q p", "team"), user("bob", "", "team"), user("carol", "", "")];
+        let group = Group { policies: texts("p"), ..Group::default() };
+        let groups = [("team".to_owned(), group)];
+        let ask = |asked: &[(&str, &str)]| {
+            let asked = asked.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            serde_json::to_value(of(&Parameters::new(asked), &users, &groups)).expect("JSON")
+        };
+        let team = serde_json::json!([{"group": "team", "policies": ["p"]}]);
+        let told = ask(&[("user", "alice"), ("user", "bob"), ("user", "carol"), ("group", "team")]);
+        let alice = serde_json::json!(
+            {"user": "alice", "policies": ["p", "q"], "memberOfMappings": team}
+        );
+        let bob = serde_json::json!({"user": "bob", "policies": [], "memberOfMappings": team});
+        assert_eq!(told["userMappings"], serde_json::json!([alice, bob]));
+        assert_eq!(told["groupMappings"], team);
+        assert_eq!(told["policyMappings"], serde_json::Value::Null);
+        let p = serde_json::json!({"policy": "p", "users": ["alice"], "groups": ["team"]});
+        let q = serde_json::json!({"policy": "q", "users": ["alice"], "groups": []});
+        assert_eq!(ask(&[("policy", "p")])["policyMappings"], serde_json::json!([p]));
+        assert_eq!(ask(&[])["policyMappings"], serde_json::json!([p, q]));
+    }
+}

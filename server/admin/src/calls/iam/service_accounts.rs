@@ -1,0 +1,328 @@
+//! Further access keys of a user or of root, which MinIO calls service accounts. [`list`] says what there is,
+//! [`ldap`] and [`openid`] are about those of guests, [`temporary`] about those that end by themselves.
+//!
+//! Everybody may make, see and remove its own, unless a policy denies it. No key can do more than whoever it is
+//! of, and none gets more than whoever made it: only root makes keys of root, and a key that a policy binds makes
+//! keys of its own user that are bound by the same, and end no later than itself.
+
+pub(super) mod ldap;
+pub(super) mod list;
+pub(super) mod openid;
+pub(crate) mod temporary;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::admin_caller::{About, Asking};
+use basalt_iam::identity::{AccessKey, User};
+use basalt_iam::policy::{Action, Json};
+use basalt_iam::providers::Guest;
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::date::iso;
+use basalt_wire::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
+use serde::Deserialize;
+use serde_json::json;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::policies::understood;
+use super::users::{check_access_key, check_secret};
+use super::{Context, Result, parse, status};
+
+const NAME_CHARACTERS_MAX: usize = 32;
+const DESCRIPTION_BYTES_MAX: usize = 256;
+const MINUTE_MS: u64 = 60 * 1000;
+/// How long a key is good that is not good for ever.
+const LIFE_MS_MIN: u64 = 15 * MINUTE_MS;
+const LIFE_MS_MAX: u64 = 365 * 24 * 60 * MINUTE_MS;
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "camelCase", default)]
+struct Wanted {
+    target_user: String,
+    access_key: String,
+    secret_key: String,
+    policy: Option<Json>,
+    name: String,
+    description: String,
+    /// What the description was called once.
+    comment: String,
+    expiration: Option<String>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "camelCase", default)]
+struct Changes {
+    #[serde(deserialize_with = "given")]
+    new_policy: Option<Json>,
+    new_secret_key: String,
+    new_status: String,
+    new_name: String,
+    new_description: String,
+    new_expiration: Option<String>,
+}
+
+/// Tells `null` from what is not there.
+fn given<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Json>, D::Error> {
+    Json::deserialize(deserializer).map(Some)
+}
+
+/// The policy of a key as it is kept. An empty one, as consoles send it, is none.
+pub(super) fn policy(document: Json) -> Result<Option<String>, Refusal> {
+    let is_empty = |value: &Json| match value {
+        Json::Null => true,
+        Json::Text(text) => text.is_empty(),
+        Json::List(list) => list.is_empty(),
+        _ => false,
+    };
+    match &document {
+        Json::Null => Ok(None),
+        Json::Object(members) if members.iter().all(|(_, value)| is_empty(value)) => Ok(None),
+        _ => understood(document).map(|document| Some(document.to_string())),
+    }
+}
+
+/// When a key ends; both zeros of the calendars in use are never.
+pub(super) fn moment(text: Option<&str>) -> Result<Option<u64>, Refusal> {
+    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
+    let moment = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| {
+        Refusal::because(Reason::InvalidArgument, "the expiration is no time of RFC 3339")
+    })?;
+    let seconds = u64::try_from(moment.unix_timestamp()).unwrap_or(0);
+    Ok((seconds > 0).then_some(seconds * 1000))
+}
+
+/// As [`moment`], of a key that is made or changed now.
+fn expires(text: Option<&str>, now_ms: u64) -> Result<Option<u64>, Refusal> {
+    let expires_ms = moment(text)?;
+    // Clients count from their own clock and in whole seconds.
+    let lives = now_ms + LIFE_MS_MIN - MINUTE_MS..=now_ms + LIFE_MS_MAX + MINUTE_MS;
+    match expires_ms.is_none_or(|ms| lives.contains(&ms)) {
+        true => Ok(expires_ms),
+        false => {
+            let what = "invalid service account expiration: 15 minutes to 365 days ahead";
+            Err(Refusal::because(Reason::InvalidArgument, what))
+        }
+    }
+}
+
+/// As policies are told it: a key without an end lasts longer than any limit.
+fn lasting(expires_ms: Option<u64>, now_ms: u64) -> About {
+    About::Lasting(
+        expires_ms.map_or(i64::MAX, |ms| ms.saturating_sub(now_ms).div_ceil(1000) as i64),
+    )
+}
+
+fn check_texts(name: &str, description: &str) -> Result<(), Refusal> {
+    let is_named = name.is_empty() || name.starts_with(|first: char| first.is_ascii_alphabetic());
+    if !is_named || name.chars().count() > NAME_CHARACTERS_MAX {
+        let what = "a name begins with a letter and has up to 32 characters";
+        return Err(Refusal::because(Reason::InvalidArgument, what));
+    }
+    if description.len() > DESCRIPTION_BYTES_MAX {
+        let what = "a description has up to 256 bytes";
+        return Err(Refusal::because(Reason::InvalidArgument, what));
+    }
+    Ok(())
+}
+
+impl Wanted {
+    /// Whose the key is to be.
+    fn user<'a>(&'a self, asking: &'a Asking<'_>) -> &'a str {
+        match self.target_user.as_str() {
+            "" => asking.user,
+            itself if itself == asking.access_key => asking.user,
+            other => other,
+        }
+    }
+
+    /// The key's name and secret: made where neither is given.
+    fn credentials(&self) -> Result<(String, String), Refusal> {
+        match (self.access_key.as_str(), self.secret_key.as_str()) {
+            ("", "") => Ok((random_text(ACCESS_KEY_CHARACTERS), random_text(SECRET_CHARACTERS))),
+            ("", _) => Err(Reason::AccessKeyMissing.into()),
+            (_, "") => Err(Reason::SecretMissing.into()),
+            (access_key, secret) => {
+                check_access_key(access_key)?;
+                check_secret(secret)?;
+                Ok((access_key.to_owned(), secret.to_owned()))
+            }
+        }
+    }
+}
+
+/// Fails where somebody would get more by a key than it has itself.
+pub(super) fn check_reach(asking: &Asking<'_>, parent: &str, is_root: bool) -> Result<(), Refusal> {
+    if is_root && !asking.is_root {
+        let what = "only root manages access keys of root";
+        return Err(Refusal::because(Reason::AccessDenied, what));
+    }
+    if asking.is_bound && parent == asking.user {
+        let what =
+            "an access key that is bound by a policy cannot loosen or give out others of its user";
+        return Err(Refusal::because(Reason::AccessDenied, what));
+    }
+    Ok(())
+}
+
+pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
+    let wanted: Wanted = parse(body)?;
+    let parent = wanted.user(context.asking);
+    // A guest has keys of its own too. Of others nothing is known here.
+    let guest = context.asking.guest.filter(|guest| guest.name == parent);
+    make(context, &wanted, parent, ldap::as_now(context, guest).await?.as_ref()).await
+}
+
+/// Makes a key of a user's, or of a guest's.
+async fn make(
+    context: &Context<'_>,
+    wanted: &Wanted,
+    parent: &str,
+    guest: Option<&Guest>,
+) -> Result<String> {
+    let (asking, identities) = (context.asking, context.identities);
+    let own = identities.read::<AccessKey>(asking.access_key).await?;
+    let own_end = own.as_ref().and_then(|key| key.expires_ms).filter(|_| parent == asking.user);
+    let wanted_end = expires(wanted.expiration.as_deref(), context.now_ms)?;
+    let expires_ms = wanted_end.into_iter().chain(own_end).min();
+    asking.check_for(parent, Action::CreateServiceAccount, lasting(expires_ms, context.now_ms))?;
+    let is_roots = guest.is_none() && identities.is_root(parent);
+    let mut policy = match wanted.policy.clone() {
+        Some(document) => policy(document)?,
+        None => None,
+    };
+    match own.and_then(|key| key.policy) {
+        // Made by one that is bound, for the same user: by the same bounds.
+        Some(bounds) if policy.is_none() && asking.is_bound && parent == asking.user => {
+            policy = Some(bounds);
+        }
+        _ => check_reach(asking, parent, is_roots)?,
+    }
+    let is_user = !is_roots && guest.is_none();
+    if is_user && identities.read::<User>(parent).await?.is_none() {
+        return Err(no_such_parent(parent).into());
+    }
+    let description = match wanted.description.as_str() {
+        "" => &wanted.comment,
+        description => description,
+    };
+    check_texts(&wanted.name, description)?;
+    let (access_key, secret) = wanted.credentials()?;
+    if (context.is_reserved)(&access_key) {
+        return Err(Reason::Reserved.into());
+    }
+    if identities.read::<User>(&access_key).await?.is_some() {
+        return Err(Reason::AccessKeyTaken.into());
+    }
+    let key = AccessKey {
+        parent: parent.to_owned(),
+        of_root: is_roots,
+        secret: Secret::new(secret.as_str()),
+        enabled: true,
+        policy,
+        expires_ms,
+        name: wanted.name.clone(),
+        description: description.to_owned(),
+        created_ms: context.now_ms,
+        guest: guest.cloned(),
+    };
+    let put = |before: Option<AccessKey>| match before {
+        None => Ok(Some(key.clone())),
+        Some(_) => Err(Reason::AccessKeyTaken.into()),
+    };
+    context.change(&access_key, put).await?;
+    // Whoever was removed meanwhile leaves none to the next user of its name.
+    if is_user && identities.read::<User>(parent).await?.is_none() {
+        context.change::<AccessKey>(&access_key, |_| Ok(None)).await?;
+        return Err(no_such_parent(parent).into());
+    }
+    context.publish().await?;
+    let expiration = iso(expires_ms.unwrap_or(0));
+    let credentials =
+        json!({"accessKey": access_key, "secretKey": secret, "expiration": expiration});
+    Ok(json!({ "credentials": credentials }).to_string())
+}
+
+pub(super) fn no_such_parent(name: &str) -> Refusal {
+    Refusal {
+        reason: Reason::NoSuchUser,
+        message: format!("Specified target user {name} does not exist").into(),
+    }
+}
+
+pub(super) async fn update(context: &Context<'_>, body: &[u8]) -> Result<()> {
+    let changes: Changes = parse(body)?;
+    check_texts(&changes.new_name, &changes.new_description)?;
+    let expires_ms = match &changes.new_expiration {
+        None => None,
+        Some(text) => Some(expires(Some(text), context.now_ms)?),
+    };
+    let new_policy = match changes.new_policy {
+        None => None,
+        Some(document) => Some(policy(document)?),
+    };
+    if !changes.new_secret_key.is_empty() {
+        check_secret(&changes.new_secret_key)?;
+    }
+    let enabled = match changes.new_status.as_str() {
+        "" => None,
+        text => Some(status(text)?),
+    };
+    if enabled == Some(true) {
+        ldap::as_now(context, context.asking.guest).await?;
+    }
+    let own = context.identities.read::<AccessKey>(context.asking.access_key).await?;
+    let own_end = own.and_then(|key| key.expires_ms);
+    let gives_time = expires_ms.is_some() || !changes.new_secret_key.is_empty();
+    let put = |before: Option<AccessKey>| {
+        let mut key = before.ok_or_else(no_such_key)?;
+        check_reach(context.asking, &key.parent, context.identities.is_root(&key.parent))?;
+        if let Some(expires_ms) = expires_ms {
+            let lasting = lasting(expires_ms, context.now_ms);
+            context.asking.check_for(&key.parent, Action::UpdateServiceAccount, lasting)?;
+        }
+        if !changes.new_secret_key.is_empty() {
+            key.secret = Secret::new(changes.new_secret_key.as_str());
+        }
+        for (there, new) in
+            [(&mut key.name, &changes.new_name), (&mut key.description, &changes.new_description)]
+        {
+            if !new.is_empty() {
+                there.clone_from(new);
+            }
+        }
+        key.enabled = enabled.unwrap_or(key.enabled);
+        key.expires_ms = expires_ms.unwrap_or(key.expires_ms);
+        let outlasts = own_end.is_some_and(|own| key.expires_ms.is_none_or(|end| end > own));
+        if gives_time && outlasts && key.parent == context.asking.user {
+            let what = "an access key that ends cannot prolong or take over one that ends later; \
+                        ask as its user";
+            return Err(Refusal::because(Reason::AccessDenied, what));
+        }
+        // What is not spoken of stays: a new name loosens nothing.
+        if let Some(policy) = &new_policy {
+            key.policy.clone_from(policy);
+        }
+        Ok(Some(key))
+    };
+    context.change(context.parameters.one("accessKey"), put).await?;
+    context.publish().await
+}
+
+/// Somebody else's keys are not there for who may not remove them.
+pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
+    let missing = || Refusal::from(Reason::NoSuchServiceAccount);
+    let remove = |before: Option<AccessKey>| {
+        let key = before.ok_or_else(missing)?;
+        let allowed = context.asking.check_about(&key.parent, Action::RemoveServiceAccount);
+        allowed.map_err(|_| missing())?;
+        Ok(None)
+    };
+    context.change(context.parameters.one("accessKey"), remove).await?;
+    context.publish().await
+}
+
+fn no_such_key() -> Refusal {
+    Refusal::because(Reason::NoSuchServiceAccount, "Specified service account does not exist")
+}
+
+#[cfg(test)]
+mod tests;

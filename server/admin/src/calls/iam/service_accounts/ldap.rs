@@ -1,0 +1,147 @@
+//! `mc idp ldap accesskey`: access keys of people whom a directory knows. Whoever has signed in makes its own; for others
+//! an administrator does, by the name that they sign in by. What a key may do is decided with the directory's groups as
+//! they were told last, and with the policies of the moment.
+
+use std::collections::BTreeSet;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::admin_caller::Asking;
+use basalt_iam::identity::{AccessKey, DirectoryEntry};
+use basalt_iam::policy::Action;
+use basalt_iam::providers::ldap::{Directory, Dn, Entry};
+use basalt_iam::providers::{Guest, Providers, Source};
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::admin::error::{Reason, Refusal};
+use serde_json::{Value, json};
+
+use super::list::{all_and_some, keys_of, short};
+use super::{Wanted, make};
+use crate::calls::iam::{Context, Result, parse};
+
+/// Whoever asks, where the directory knows it and `name` means it: empty, its access key, its distinguished name, or the
+/// one that it has signed in by. A user of the store that has the same name is somebody else.
+fn itself<'a>(asking: &'a Asking<'_>, name: &str) -> Option<&'a Guest> {
+    let guest = asking.guest?;
+    let Source::Ldap { user, .. } = &guest.source else { return None };
+    let names = ["", asking.access_key, &guest.name, user];
+    names.contains(&name).then_some(guest)
+}
+
+fn directory(providers: &Providers) -> Result<&Directory, Refusal> {
+    providers.ldap.as_ref().ok_or(Reason::DirectoryMissing.into())
+}
+
+fn unanswered(error: basalt_iam::providers::Error) -> Refusal {
+    Refusal::because(Reason::DirectoryUnanswered, error)
+}
+
+fn unknown() -> Refusal {
+    Refusal::because(Reason::NoSuchUser, "Specified user does not exist on LDAP server")
+}
+
+/// Who has that distinguished name and signs in as `user`, as the directory tells of it now.
+pub(crate) async fn still_known(context: &Context<'_>, dn: &str, user: &str) -> Result<Guest> {
+    let providers = context.identities.providers().await?;
+    let found =
+        context.directories.known(directory(&providers)?, user).await.map_err(unanswered)?;
+    let dn = Dn::parse(dn).map(|dn| dn.to_string());
+    Ok(found.filter(|found| Some(&found.name) == dn.as_ref()).ok_or_else(unknown)?)
+}
+
+/// Who has left the directory, or a group there, gets nothing lasting by credentials that have not followed yet.
+pub(super) async fn as_now(context: &Context<'_>, guest: Option<&Guest>) -> Result<Option<Guest>> {
+    match guest {
+        Some(Guest { name, source: Source::Ldap { user, .. }, .. }) => {
+            still_known(context, name, user).await.map(Some)
+        }
+        other => Ok(other.cloned()),
+    }
+}
+
+pub(crate) async fn add(context: &Context<'_>, body: &[u8]) -> Result<String> {
+    let wanted: Wanted = parse(body)?;
+    let (asking, name) = (context.asking, wanted.target_user.as_str());
+    let providers = context.identities.providers().await?;
+    let directory = directory(&providers)?;
+    if let Some(guest) = itself(asking, name) {
+        let now = as_now(context, Some(guest)).await?;
+        return make(context, &wanted, &guest.name, now.as_ref()).await;
+    }
+    asking.check(&[Action::CreateServiceAccount])?;
+    if Dn::parse(name).is_some() {
+        return Err(Reason::LoginNameExpected.into());
+    }
+    // Whoever asks is not of the directory.
+    if name.is_empty() || name == asking.access_key {
+        return Err(unknown().into());
+    }
+    let found = context.directories.known(directory, name).await.map_err(unanswered)?;
+    let guest = found.ok_or_else(unknown)?;
+    if context.identities.rights_of_guest(&guest).await?.is_empty() {
+        let (who, groups) = (&guest.name, guest.groups().join("`,`"));
+        let what = format!("No policy set for user `{who}` or any of their groups: `{groups}`");
+        return Err(Refusal::because(Reason::NoSuchUser, what).into());
+    }
+    make(context, &wanted, &guest.name, Some(&guest)).await
+}
+
+/// The distinguished name of somebody whose keys are asked for, if whoever asks may see them.
+async fn named(context: &Context<'_>, directory: &Directory, name: &str) -> Result<Option<String>> {
+    let asking = context.asking;
+    if let Some(guest) = itself(asking, name) {
+        asking.check_about(&guest.name, Action::ListServiceAccounts)?;
+        return Ok(Some(guest.name.clone()));
+    }
+    asking.check(&[Action::ListServiceAccounts])?;
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let found = context.directories.find(directory, Entry::User, name).await;
+    Ok(found.map_err(unanswered)?)
+}
+
+/// Of some, of all, or of whoever asks.
+pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
+    let (asking, identities) = (context.asking, context.identities);
+    let providers = identities.providers().await?;
+    let directory = directory(&providers)?;
+    let asked: Vec<&str> = context.parameters.all("userDNs").collect();
+    let mut people = BTreeSet::new();
+    match (context.parameters.one("all") == "true", &asked[..]) {
+        (true, []) => {
+            asking.check_for_all(&[Action::ListUsers])?;
+            asking.check_for_all(&[Action::ListServiceAccounts])?;
+            let entries = identities.list::<DirectoryEntry>().await?;
+            people.extend(entries.into_iter().filter(|(_, one)| !one.is_group).map(|(dn, _)| dn));
+            let is_of_directory = |key: &AccessKey| {
+                let guest = key.guest.as_ref();
+                guest.is_some_and(|guest| matches!(guest.source, Source::Ldap { .. }))
+            };
+            let keys = identities.list::<AccessKey>().await?.into_iter().map(|(_, key)| key);
+            people.extend(keys.filter(is_of_directory).map(|key| key.parent));
+        }
+        (true, _) => return Err(all_and_some().into()),
+        (false, []) => people.extend(named(context, directory, "").await?),
+        (false, names) => {
+            for name in names {
+                people.extend(named(context, directory, name).await?);
+            }
+        }
+    }
+    keys_of(context, people).await
+}
+
+/// As [`list`], as older clients ask.
+pub(crate) async fn of_one(context: &Context<'_>) -> Result<String> {
+    let providers = context.identities.providers().await?;
+    let dn = named(context, directory(&providers)?, context.parameters.one("userDN")).await?;
+    let dn = dn.ok_or_else(unknown)?;
+    let keys = match context.parameters.one("listType") {
+        "sts-only" => Vec::new(),
+        _ => context.identities.list_with::<AccessKey>(&[&dn]).await?,
+    };
+    let its = keys.iter().filter(|(_, key)| key.parent == dn);
+    let told: Vec<Value> = its.map(|(name, key)| short(name, key)).collect();
+    let told = if told.is_empty() { Value::Null } else { told.into() };
+    Ok(json!({ "serviceAccounts": told, "stsKeys": null }).to_string())
+}

@@ -1,0 +1,225 @@
+//! What is told of access keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{AccessKey, User};
+use basalt_iam::policy::{Action, DENIAL, Json, combined};
+use basalt_iam::providers::Guest;
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::date::iso;
+use serde_json::{Value, json};
+
+use super::{no_such_key, temporary};
+use crate::calls::iam::policies::{self, indented, read};
+use crate::calls::iam::{Context, Result, groups, users};
+
+const NO_POLICY: &str = "{\n \"Version\": \"\",\n \"Statement\": null\n}";
+
+/// `mc admin accesskey info` of somebody's, by its older name.
+pub(crate) async fn service_account(context: &Context<'_>) -> Result<String> {
+    let name = context.parameters.one("accessKey");
+    let key = context.identities.read::<AccessKey>(name).await?.ok_or_else(no_such_key)?;
+    context.asking.check_about(&key.parent, Action::ListServiceAccounts)?;
+    Ok(whole(context, &key).await?.to_string())
+}
+
+pub(crate) async fn access_key(context: &Context<'_>) -> Result<String> {
+    let asking = context.asking;
+    let name = match context.parameters.one("accessKey") {
+        "" => asking.access_key,
+        name => name,
+    };
+    let (key, kind) = match context.identities.read::<AccessKey>(name).await? {
+        Some(key) => (Some(key), "Service Account"),
+        None => (temporary::find(context, name).await?, "STS"),
+    };
+    let Some(key) = key else {
+        // Whoever may not see keys learns of none.
+        asking.check(&[Action::ListServiceAccounts])?;
+        let what = "Specified access key does not exist";
+        return Err(Refusal::because(Reason::NoSuchAccessKey, what).into());
+    };
+    asking.check_about(&key.parent, Action::ListServiceAccounts)?;
+    let mut told = whole(context, &key).await?;
+    told["accessKey"] = name.into();
+    told["userType"] = kind.into();
+    told["userProvider"] = "builtin".into();
+    Ok(told.to_string())
+}
+
+/// `mc admin user sts info`.
+pub(crate) async fn temporary_key(context: &Context<'_>) -> Result<String> {
+    let key = temporary::find(context, context.parameters.one("accessKey")).await?;
+    Ok(whole(context, &key.ok_or(Reason::NoSuchAccessKey)?).await?.to_string())
+}
+
+pub(crate) async fn list(context: &Context<'_>) -> Result<String> {
+    let asking = context.asking;
+    let user = match context.parameters.one("user") {
+        "" => asking.user,
+        itself if itself == asking.access_key => asking.user,
+        other => other,
+    };
+    asking.check_about(user, Action::ListServiceAccounts)?;
+    let keys = context.identities.list_with::<AccessKey>(&[user]).await?;
+    let its = keys.iter().filter(|(_, key)| key.parent == user);
+    let accounts: Vec<Value> = its.map(|(name, key)| short(name, key)).collect();
+    Ok(json!({ "accounts": accounts }).to_string())
+}
+
+/// `mc admin accesskey list`: of some users, of all, or of whoever asks.
+pub(crate) async fn of_users(context: &Context<'_>) -> Result<String> {
+    let (asking, identities) = (context.asking, context.identities);
+    let named: Vec<&str> = context.parameters.all("users").collect();
+    let asks_all = context.parameters.one("all") == "true";
+    let mut told = BTreeSet::new();
+    match (asks_all, &named[..]) {
+        (true, []) => {
+            asking.check_for_all(&[Action::ListUsers])?;
+            asking.check_for_all(&[Action::ListServiceAccounts])?;
+            let users = identities.list::<User>().await?;
+            told.extend(users.into_iter().map(|(name, _)| name));
+            told.insert(identities.root().to_owned());
+        }
+        (true, _) => {
+            return Err(all_and_some().into());
+        }
+        (false, []) => {
+            asking.check_about(asking.user, Action::ListServiceAccounts)?;
+            told.insert(asking.user.to_owned());
+        }
+        (false, named) => {
+            for name in named {
+                let user = if *name == asking.access_key { asking.user } else { name };
+                asking.check_about(user, Action::ListServiceAccounts)?;
+                let is_itself = asking.guest.is_some() && user == asking.user;
+                if is_itself
+                    || identities.is_root(user)
+                    || identities.read::<User>(user).await?.is_some()
+                {
+                    told.insert(user.to_owned());
+                }
+            }
+        }
+    }
+    keys_of(context, told).await
+}
+
+pub(super) fn all_and_some() -> Refusal {
+    Refusal::because(Reason::InvalidRequest, "all users are asked for, and some by name")
+}
+
+/// The keys of these users, as many as the list type asks for.
+pub(super) async fn keys_of(context: &Context<'_>, users: BTreeSet<String>) -> Result<String> {
+    let (with_keys, with_temporary, with_empty) = match context.parameters.one("listType") {
+        "users-only" => (false, false, true),
+        "all" => (true, true, true),
+        "svcacc-only" => (true, false, false),
+        "sts-only" => (false, true, false),
+        _ => return Err(Refusal::because(Reason::InvalidRequest, "invalid list type").into()),
+    };
+    let identities = context.identities;
+    let mut told: BTreeMap<String, [Vec<Value>; 2]> =
+        users.into_iter().map(|user| (user, Default::default())).collect();
+    if with_keys {
+        let names: Vec<&str> = told.keys().map(String::as_str).collect();
+        let keys = match &names[..] {
+            few @ ([] | [_] | [_, _]) => identities.list_with::<AccessKey>(few).await?,
+            _ => identities.list().await?,
+        };
+        for (name, key) in keys {
+            if let Some([keys, _]) = told.get_mut(&key.parent) {
+                keys.push(short(&name, &key));
+            }
+        }
+    }
+    if with_temporary {
+        for (name, key) in temporary::keys(context, |user, _| told.contains_key(user)).await? {
+            let [_, keys] = told.get_mut(&key.parent).expect("it was asked for");
+            keys.push(short(&name, &key));
+        }
+    }
+    let answer = told.into_iter().filter(|(_, keys)| with_empty || !keys.iter().all(Vec::is_empty));
+    let answer = answer.map(|(user, keys)| {
+        let [keys, temporary] =
+            keys.map(|keys| if keys.is_empty() { Value::Null } else { keys.into() });
+        (user, json!({ "serviceAccounts": keys, "stsKeys": temporary }))
+    });
+    Ok(Value::Object(answer.collect()).to_string())
+}
+
+pub(super) fn short(name: &str, key: &AccessKey) -> Value {
+    let mut told = common(key);
+    told["accessKey"] = name.into();
+    told["expiration"] = iso(key.expires_ms.unwrap_or(0)).into();
+    told
+}
+
+async fn whole(context: &Context<'_>, key: &AccessKey) -> Result<Value> {
+    let mut told = common(key);
+    let policy = match (&key.policy, &key.guest) {
+        (Some(document), _) => read(document),
+        (None, Some(guest)) => of_guest(context, guest).await?,
+        (None, None) => of_parent(context, &key.parent).await?,
+    };
+    told["policy"] = match key.policy.is_none() && policy == combined([]) {
+        // As MinIO tells it of whoever has none: tools compare it with what they would put.
+        true => NO_POLICY.into(),
+        false => indented(&policy).into(),
+    };
+    if let Some(expires_ms) = key.expires_ms {
+        told["expiration"] = iso(expires_ms).into();
+    }
+    Ok(told)
+}
+
+fn common(key: &AccessKey) -> Value {
+    let mut told = json!({
+        "parentUser": key.parent,
+        "accountStatus": if key.enabled { "on" } else { "off" },
+        "impliedPolicy": key.policy.is_none(),
+    });
+    for (name, text) in [("name", &key.name), ("description", &key.description)] {
+        if !text.is_empty() {
+            told[name] = text.as_str().into();
+        }
+    }
+    told
+}
+
+/// What a key without a policy of its own goes by.
+pub(crate) async fn of_parent(context: &Context<'_>, parent: &str) -> Result<Json> {
+    let mut names = Vec::new();
+    if context.identities.is_root(parent) {
+        names.push("consoleAdmin".to_owned());
+    } else {
+        let user = users::find(context, parent).await?;
+        names.extend(user.policies);
+        for group in &user.groups {
+            let group = groups::find(context, group).await?;
+            if !group.enabled {
+                return Ok(read(DENIAL));
+            }
+            names.extend(group.policies);
+        }
+    }
+    together(context, names).await
+}
+
+/// As [`of_parent`]; of a provider that is gone, nothing.
+pub(crate) async fn of_guest(context: &Context<'_>, guest: &Guest) -> Result<Json> {
+    let names = context.identities.policies_of_guest(guest).await?;
+    together(context, names.unwrap_or_default()).await
+}
+
+async fn together(context: &Context<'_>, mut names: Vec<String>) -> Result<Json> {
+    names.sort_unstable();
+    names.dedup();
+    let mut documents = Vec::with_capacity(names.len());
+    for name in names {
+        documents.extend(policies::find(context, &name).await?.map(|kept| read(&kept.document)));
+    }
+    Ok(combined(documents))
+}

@@ -1,0 +1,48 @@
+//! Temporary access keys as administrators have them: which there are, and their end.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{AccessKey, Session, Unchanged};
+use basalt_iam::policy::Action;
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::admin::error::{Reason, Refusal};
+
+use crate::calls::iam::users::no_such_user;
+use crate::calls::iam::{Context, Error, Result};
+
+/// Those that are `wanted`, by name, in the form in which other keys are told.
+pub(super) async fn keys(
+    context: &Context<'_>,
+    wanted: impl Fn(&str, &Session) -> bool,
+) -> Result<Vec<(String, AccessKey)>> {
+    let as_key = |(parent, session): (String, Session)| {
+        let (policy, expires_ms) = (session.policy, Some(session.expires_ms));
+        (
+            session.access_key,
+            AccessKey { parent, enabled: true, policy, expires_ms, ..AccessKey::default() },
+        )
+    };
+    Ok(context.identities.sessions(wanted).await?.into_iter().map(as_key).collect())
+}
+
+pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Option<AccessKey>> {
+    Ok(keys(context, |_, one| one.access_key == name).await?.pop().map(|(_, key)| key))
+}
+
+/// Ends all of a user's at once. They are of one kind here.
+pub(crate) async fn revoke(context: &Context<'_>) -> Result<()> {
+    let user = match context.parameters.one("user") {
+        "" => context.asking.user,
+        user => user,
+    };
+    context.asking.check_about(user, Action::RemoveServiceAccount)?;
+    let is_whole = context.parameters.one("fullRevoke") == "true";
+    if !is_whole || !context.parameters.one("tokenRevokeType").is_empty() {
+        let what = "temporary access keys have no types here: revoke all of them";
+        return Err(Refusal::because(Reason::InvalidArgument, what).into());
+    }
+    match context.identities.revoke_temporary(user).await {
+        Ok(()) => context.publish().await,
+        Err(Unchanged::Refused(())) => Err(no_such_user().into()),
+        Err(Unchanged::Failed(error)) => Err(Error::Failed(error)),
+    }
+}

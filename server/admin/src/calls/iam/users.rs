@@ -1,0 +1,223 @@
+//! Users: who has an access key of its own, a secret, policies and groups.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{AccessKey, Sessions, User};
+use basalt_iam::policy::{USER_NAMES, is_user_name};
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::date::iso;
+use basalt_wire::secret::Secret;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{Context, Result, parse, status, status_text};
+
+const SECRET_CHARACTERS_MIN: usize = 8;
+
+/// What is asked for a user. A policy that is named here counts for nothing: whoever may change its own secret
+/// could give itself one.
+#[derive(Deserialize)]
+struct Wanted {
+    #[serde(default, rename = "secretKey")]
+    secret: String,
+    #[serde(default)]
+    status: String,
+}
+
+pub(super) fn check_secret(secret: &str) -> Result<(), Refusal> {
+    match secret.chars().count() >= SECRET_CHARACTERS_MIN {
+        true => Ok(()),
+        false => {
+            let what = "secret key length should be between 8 and 40";
+            Err(Refusal::because(Reason::SecretInvalid, what))
+        }
+    }
+}
+
+pub(super) fn check_access_key(name: &str) -> Result<(), Refusal> {
+    if name.len() < 3 {
+        let what = "access key length should be between 3 and 20";
+        return Err(Refusal::because(Reason::AccessKeyInvalid, what));
+    }
+    match is_user_name(name) {
+        true => Ok(()),
+        false => {
+            let what = format!("it has {USER_NAMES}");
+            Err(Refusal::because(Reason::AccessKeyInvalid, what))
+        }
+    }
+}
+
+/// A new user, or the same with another secret.
+pub(super) fn put(
+    before: Option<User>,
+    secret: &str,
+    state: &str,
+    now_ms: u64,
+) -> Result<User, Refusal> {
+    check_secret(secret)?;
+    let enabled = !state.is_empty() && status(state)?;
+    // Temporary keys of whoever had the name before are not good for this one.
+    let new = || User { revoked_ms: now_ms, ..User::default() };
+    let secret = Secret::new(secret);
+    Ok(User { secret, enabled, updated_ms: now_ms, ..before.unwrap_or_else(new) })
+}
+
+/// Any user can choose the name of a further access key, so an administrator is told how to get the name back.
+pub(super) async fn check_no_access_key(context: &Context<'_>, name: &str) -> Result<()> {
+    let Some(key) = context.identities.read::<AccessKey>(name).await? else { return Ok(()) };
+    let message = format!(
+        "The name {name} is that of an access key of {}. Remove that key (mc admin accesskey rm), or choose another name.",
+        key.parent
+    );
+    Err(basalt_wire::admin::error::Refusal { reason: Reason::Reserved, message: message.into() }
+        .into())
+}
+
+pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
+    let (name, asking) = (context.parameters.one("accessKey"), context.asking);
+    let wanted: Wanted = parse(body)?;
+    check_access_key(name)?;
+    // A further key of a user does not change the user's own secret.
+    let is_of_own_user = asking.user == name && asking.access_key != name;
+    if (context.is_reserved)(name) || is_of_own_user {
+        return Err(Reason::Reserved.into());
+    }
+    check_no_access_key(context, name).await?;
+    let put = |before: Option<User>| {
+        // This core may not know yet that somebody has just shut it out.
+        let is_as_it_signed = |user: &User| user.enabled && user.secret == *context.secret;
+        if asking.access_key == name && !before.as_ref().is_some_and(is_as_it_signed) {
+            return Err(Reason::AccessDenied.into());
+        }
+        put(before, &wanted.secret, &wanted.status, context.now_ms).map(Some)
+    };
+    context.change::<User>(name, put).await?;
+    context.publish().await
+}
+
+/// Its access keys end with it, those too that are made at the same moment: see `access_keys`.
+pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
+    let name = context.parameters.one("accessKey");
+    if (context.is_reserved)(name) || name == context.asking.user {
+        return Err(Reason::NotAllowed.into());
+    }
+    find(context, name).await?;
+    remove_keys(context, name).await?;
+    context.change::<Sessions>(name, |_| Ok(None)).await?;
+    context.change::<User>(name, |_| Ok(None)).await?;
+    remove_keys(context, name).await?;
+    context.publish().await
+}
+
+async fn remove_keys(context: &Context<'_>, parent: &str) -> Result<()> {
+    let keys = context.identities.list_with::<AccessKey>(&[parent]).await?;
+    for (access_key, _) in keys.iter().filter(|(_, key)| key.parent == parent) {
+        let is_its = |key: &AccessKey| key.parent == parent;
+        context.change(access_key, |before| Ok(before.filter(|key| !is_its(key)))).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn set_status(context: &Context<'_>) -> Result<()> {
+    let name = context.parameters.one("accessKey");
+    if name == context.asking.user {
+        let what = "nobody switches itself on or off";
+        return Err(Refusal::because(Reason::InvalidArgument, what).into());
+    }
+    let enabled = status(context.parameters.one("status"))?;
+    let set = |before: Option<User>| {
+        let user = before.ok_or_else(no_such_user)?;
+        Ok(Some(User { enabled, updated_ms: context.now_ms, ..user }))
+    };
+    context.change(name, set).await?;
+    context.publish().await
+}
+
+pub(super) async fn info(context: &Context<'_>) -> Result<String> {
+    let user = find(context, context.parameters.one("accessKey")).await?;
+    Ok(told(&user).to_string())
+}
+
+pub(super) async fn list(context: &Context<'_>) -> Result<String> {
+    let users = context.identities.list::<User>().await?;
+    let all = users.into_iter().map(|(name, user)| (name, told(&user)));
+    Ok(Value::Object(all.collect::<Map<String, Value>>()).to_string())
+}
+
+/// The user of that name.
+pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<User> {
+    match context.identities.read::<User>(name).await? {
+        Some(user) => Ok(user),
+        None if context.identities.read::<AccessKey>(name).await?.is_some() => {
+            Err(Reason::NotAllowed.into())
+        }
+        None => Err(no_such_user().into()),
+    }
+}
+
+pub(super) fn no_such_user() -> Refusal {
+    Refusal::because(Reason::NoSuchUser, "Specified user does not exist")
+}
+
+fn told(user: &User) -> Value {
+    let mut told = json!({
+        "status": status_text(user.enabled),
+        "updatedAt": iso(user.updated_ms),
+    });
+    if !user.policies.is_empty() {
+        told["policyName"] = user.policies.join(",").into();
+    }
+    if !user.groups.is_empty() {
+        told["memberOf"] = user.groups.clone().into();
+    }
+    told
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_secret_takes_nothing_else_away() {
+        let before = put(None, "longenough", "enabled", 1).expect("a user");
+        assert!(before.enabled && before.policies.is_empty() && before.groups.is_empty());
+        let before = User { policies: vec!["p".into()], groups: vec!["g".into()], ..before };
+        let after = put(Some(before.clone()), "another-one", "disabled", 2);
+        let secret = Secret::new("another-one");
+        assert_eq!(after, Ok(User { secret, enabled: false, updated_ms: 2, ..before }));
+    }
+
+    #[test]
+    fn secrets_names_and_states_have_their_form() {
+        let refused = |secret, state| put(None, secret, state, 1).expect_err("refused").reason;
+        assert_eq!(refused("7777777", "enabled"), Reason::SecretInvalid);
+        assert_eq!(refused("longenough", "perhaps"), Reason::InvalidArgument);
+        let unsaid = put(None, "longenough", "", 1).expect("a user");
+        assert!(!unsaid.enabled, "who does not say so switches nobody on");
+        for (name, is_good) in [("abc", true), ("a@b.c", true), ("ab", false), ("a/b/c", false)] {
+            assert_eq!(check_access_key(name).is_ok(), is_good, "{name}");
+        }
+    }
+
+    /// A known class: users gave themselves a policy where they may change their own secret.
+    #[test]
+    fn a_policy_in_the_body_counts_for_nothing() {
+        let body = br#"{"secretKey": "longenough", "status": "enabled", "policy": "consoleAdmin"}"#;
+        let Wanted { secret, status } = parse(body).expect("read");
+        assert!(put(None, &secret, &status, 1).expect("a user").policies.is_empty());
+    }
+
+    #[test]
+    fn users_are_told_as_clients_read_them() {
+        let user = put(None, "longenough", "enabled", 0).expect("a user");
+        let at = "1970-01-01T00:00:00.000Z";
+        assert_eq!(told(&user), json!({"status": "enabled", "updatedAt": at}));
+        let policies = vec!["a".to_owned(), "b".to_owned()];
+        let user = User { enabled: false, policies, groups: vec!["g".into()], ..user };
+        let expected = json!({
+            "status": "disabled", "updatedAt": at, "policyName": "a,b", "memberOf": ["g"],
+        });
+        assert_eq!(told(&user), expected);
+    }
+}

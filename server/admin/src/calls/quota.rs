@@ -1,0 +1,65 @@
+//! The quota of a bucket as administrators write and read it.
+
+use basalt_wire::admin::error::{Reason, Refusal};
+use serde::{Deserialize, Serialize};
+
+/// Fields that lack are zero, and what is zero is not limited.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Document {
+    /// As older clients have it.
+    quota: u64,
+    size: u64,
+    rate: u64,
+    requests: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    quotatype: String,
+}
+
+const HARD: &str = "hard";
+
+/// How many bytes the bucket may have; `None`: any number.
+pub fn parse(document: &[u8]) -> Result<Option<u64>, Refusal> {
+    let document: Document = serde_json::from_slice(document)
+        .map_err(|error| Refusal::because(Reason::BodyUnreadable, error))?;
+    let Document { quota, size, rate, requests, quotatype } = document;
+    let refused = |what| Err(Refusal::because(Reason::InvalidArgument, what));
+    if rate > 0 || requests > 0 {
+        return refused("a quota limits bytes, not rates or requests");
+    }
+    let bytes = if size > 0 { size } else { quota };
+    if bytes > 0 && !matches!(quotatype.as_str(), HARD | "") {
+        return refused("the only type of a quota is \"hard\"");
+    }
+    Ok(Some(bytes).filter(|bytes| *bytes > 0))
+}
+
+pub fn document(bytes_max: Option<u64>) -> Vec<u8> {
+    let bytes = bytes_max.unwrap_or_default();
+    let quotatype = bytes_max.map_or("", |_| HARD).to_owned();
+    let document = Document { quota: bytes, size: bytes, quotatype, ..Document::default() };
+    serde_json::to_vec(&document).expect("numbers and a text")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_clients_write_is_read() {
+        let read = |text: &str| parse(text.as_bytes()).map_err(|refusal| refusal.reason);
+        let size = r#"{"quota":0,"size":9,"rate":0,"requests":0,"quotatype":"hard"}"#;
+        assert_eq!(read(size), Ok(Some(9)));
+        assert_eq!(read(r#"{"quota":7,"quotatype":"hard"}"#), Ok(Some(7)));
+        assert_eq!(read(r#"{"quota":0,"size":0,"rate":0,"requests":0}"#), Ok(None));
+        for wrong in [r#"{"quota":7,"quotatype":"fifo"}"#, r#"{"rate":7}"#, r#"{"requests":1}"#] {
+            assert_eq!(read(wrong), Err(Reason::InvalidArgument), "{wrong}");
+        }
+        for wrong in ["", "7", r#"{"quota":-1}"#] {
+            assert_eq!(read(wrong), Err(Reason::BodyUnreadable), "{wrong}");
+        }
+        for bytes in [None, Some(5)] {
+            assert_eq!(parse(&document(bytes)), Ok(bytes));
+        }
+    }
+}

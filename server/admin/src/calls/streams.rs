@@ -1,0 +1,166 @@
+//! What administrators look at while it happens, on all nodes: requests (`mc admin trace`) and the log
+//! (`mc admin logs`).
+
+use std::rc::Rc;
+
+use basalt_iam::policy::Action;
+use basalt_net::wire::message::{Told, Topic, Wanted};
+use basalt_wire::admin::call::Parameters;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::duration::nanos;
+use futures_util::future::LocalBoxFuture;
+use serde_json::Value;
+
+/// What the log can be held to; any other word means all of it, as `minio` does: every line is the server's own. No line
+/// is of the first three.
+const LEVELS: [&str; 6] = ["APPLICATION", "FATAL", "EVENT", "ERROR", "WARNING", "INFO"];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sight {
+    Requests,
+    Log,
+}
+
+impl Sight {
+    pub fn of(method: &str, path: &str) -> Option<Self> {
+        match (method, path) {
+            ("GET", "trace") => Some(Self::Requests),
+            ("GET", "log") => Some(Self::Log),
+            _ => None,
+        }
+    }
+
+    pub fn action(self) -> Action {
+        match self {
+            Self::Requests => Action::ServerTrace,
+            Self::Log => Action::ConsoleLog,
+        }
+    }
+}
+
+/// What somebody wants to see of it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct View {
+    pub topic: Topic,
+    /// So many lines of each node that are there already.
+    last: usize,
+    /// Members of the lines, and what they have to be.
+    filters: Vec<(&'static str, String)>,
+}
+
+impl View {
+    pub fn parse(sight: Sight, parameters: &Parameters) -> Result<Self, Refusal> {
+        match sight {
+            Sight::Requests => Self::of_requests(parameters),
+            Sight::Log => Ok(Self::of_log(parameters)),
+        }
+    }
+
+    /// Kinds of events that nothing here makes are passed over: `mc admin trace --all` asks for all of them.
+    fn of_requests(parameters: &Parameters) -> Result<Self, Refusal> {
+        let is_set = |name| parameters.one(name) == "true";
+        let threshold = parameters.one("threshold");
+        let nanos_min = nanos(threshold).ok_or_else(|| {
+            let text = format!("the threshold {threshold:?} is no duration, as 5ms");
+            Refusal::because(Reason::InvalidRequest, text)
+        })?;
+        let wanted = Wanted {
+            s3: is_set("s3") || is_set("all"),
+            internal: is_set("internal") || is_set("all"),
+            only_failed: is_set("err"),
+            nanos_min,
+        };
+        Ok(Self { topic: Topic::Traces(wanted), last: 0, filters: Vec::new() })
+    }
+
+    fn of_log(parameters: &Parameters) -> Self {
+        let last = parameters.one("limit").parse().ok().filter(|last| *last > 0);
+        let level = parameters.one("logType").to_ascii_uppercase();
+        let level = Some(level).filter(|level| LEVELS.contains(&&**level));
+        let node = Some(parameters.one("node")).filter(|node| !node.is_empty());
+        let filters = level.map(|level| ("level", level)).into_iter();
+        let filters = filters.chain(node.map(|node| ("node", node.to_owned())));
+        let last = last.unwrap_or(usize::MAX);
+        Self { topic: Topic::Log, last, filters: filters.collect() }
+    }
+
+    /// What is shown of what was there before anybody looked.
+    pub fn begin(&self, told: &[Told]) -> String {
+        let last = |told: &Told| {
+            let lines: Vec<&str> = self.lines(told).collect();
+            lines[lines.len().saturating_sub(self.last)..].concat()
+        };
+        told.iter().map(last).collect()
+    }
+
+    pub fn go_on(&self, told: &[Told]) -> String {
+        told.iter().flat_map(|told| self.lines(told)).collect()
+    }
+
+    fn lines<'a>(&self, told: &'a Told) -> impl Iterator<Item = &'a str> {
+        told.lines.split_inclusive('\n').filter(|line| self.has(line))
+    }
+
+    fn has(&self, line: &str) -> bool {
+        if self.filters.is_empty() {
+            return true;
+        }
+        let Ok(line) = serde_json::from_str::<Value>(line) else { return false };
+        // A node is named without its port too.
+        let is = |there: &str, asked: &str| {
+            there == asked || there.rsplit_once(':').is_some_and(|(host, _)| host == asked)
+        };
+        self.filters
+            .iter()
+            .all(|(name, asked)| line[name].as_str().is_some_and(|one| is(one, asked)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn view(sight: Sight, query: &[(&str, &str)]) -> Result<View, Refusal> {
+        let query = query.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        View::parse(sight, &Parameters::new(query))
+    }
+
+    #[test]
+    fn thresholds_are_durations_of_go() {
+        for (text, expected) in [
+            ("", Some(0)),
+            ("0s", Some(0)),
+            ("1.5µs", Some(1500)),
+            ("1h0m2.5s", Some(3_602_500_000_000)),
+            ("5", None),
+            ("ms", None),
+            ("-5ms", None),
+            ("1.2.3s", None),
+        ] {
+            assert_eq!(nanos(text), expected, "{text}");
+        }
+        assert!(view(Sight::Requests, &[("threshold", "soon")]).is_err());
+    }
+
+    #[test]
+    fn the_log_is_shown_by_node_and_level() {
+        let line =
+            |node: &str, level: &str| format!("{{\"level\":\"{level}\",\"node\":\"{node}\"}}\n");
+        let (one, other) = (line("n1:9000", "ERROR"), line("n1:9000", "INFO"));
+        let third = line("n2:9000", "ERROR");
+        let told = [
+            Told { until: 2, lines: format!("{one}{other}") },
+            Told { until: 1, lines: third.clone() },
+        ];
+        let shown = |query: &[(&str, &str)]| view(Sight::Log, query).expect("a view").begin(&told);
+        assert_eq!(shown(&[("logType", "all")]), format!("{one}{other}{third}"));
+        assert_eq!(shown(&[("limit", "1"), ("logType", "minio")]), format!("{other}{third}"));
+        for kind in ["application", "fatal"] {
+            assert_eq!(shown(&[("logType", kind)]), "", "{kind}");
+        }
+        assert_eq!(shown(&[("logType", "error"), ("limit", "0")]), format!("{one}{third}"));
+        assert_eq!(shown(&[("node", "n2")]), third);
+        assert_eq!(shown(&[("node", "n1:9000"), ("logType", "ERROR")]), one);
+        assert_eq!(shown(&[("node", "n3")]), "");
+    }
+}

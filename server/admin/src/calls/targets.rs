@@ -1,0 +1,126 @@
+//! Calls about the targets of a bucket's replication, and the JSON in which clients tell of one.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use basalt_iam::identity::RemoteTarget;
+use basalt_iam::policy::Action;
+use basalt_wire::admin::call::Form;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::secret::Secret;
+use serde::Deserialize;
+
+const USUAL_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Call {
+    Set,
+    List,
+    Remove,
+}
+
+impl Call {
+    pub(crate) fn of(method: &str, path: &str) -> Option<Self> {
+        match (method, path) {
+            ("PUT", "set-remote-target") => Some(Self::Set),
+            ("GET", "list-remote-targets") => Some(Self::List),
+            ("DELETE", "remove-remote-target") => Some(Self::Remove),
+            _ => None,
+        }
+    }
+
+    pub fn action(self) -> Action {
+        if self == Self::List { Action::GetBucketTarget } else { Action::SetBucketTarget }
+    }
+
+    pub fn carries(self) -> Form {
+        if self == Self::Set { Form::Sealed } else { Form::Nothing }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Told {
+    endpoint: String,
+    credentials: Option<Credentials>,
+    targetbucket: String,
+    secure: bool,
+    path: String,
+    api: String,
+    arn: String,
+    r#type: String,
+    region: String,
+    bandwidthlimit: u64,
+    replication_sync: bool,
+    storageclass: String,
+    /// In nanoseconds.
+    health_check_duration: u64,
+    edge: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Credentials {
+    access_key: String,
+    secret_key: String,
+    session_token: String,
+}
+
+/// A target as a client tells of it: of no bucket yet. Its secret may be left out.
+pub fn parse(document: &[u8]) -> Result<RemoteTarget, Refusal> {
+    // What the parser says may quote the document.
+    let told: Told = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
+    let credentials = told.credentials.unwrap_or_default();
+    let not_done = [
+        (told.r#type != "replication", "a type other than replication"),
+        (told.bandwidthlimit > 0, "a limit of the bandwidth"),
+        (told.replication_sync, "synchronous replication"),
+        (
+            !told.api.is_empty() && !told.api.eq_ignore_ascii_case("s3v4"),
+            "a signature other than S3v4",
+        ),
+        (!told.storageclass.is_empty(), "a storage class; a rule may name one"),
+        (!credentials.session_token.is_empty(), "temporary credentials"),
+        (told.edge, "an edge"),
+    ];
+    if let Some((_, what)) = not_done.into_iter().find(|(is_asked, _)| *is_asked) {
+        return Err(Refusal::because(Reason::RemoteTargetNotDone, what));
+    }
+    if told.endpoint.contains('@') || told.endpoint.parse::<http::uri::Authority>().is_err() {
+        return Err(Refusal::because(Reason::InvalidArgument, "the endpoint is HOST or HOST:PORT"));
+    }
+    if !told.region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
+        return Err(Refusal::because(
+            Reason::InvalidArgument,
+            "a region has letters, digits and dashes",
+        ));
+    }
+    let path_style = match told.path.as_str() {
+        "" | "auto" => None,
+        "on" => Some(true),
+        "off" => Some(false),
+        _ => return Err(Refusal::because(Reason::InvalidArgument, "path is on, off or auto")),
+    };
+    let host = told.endpoint.split(':').next().unwrap_or_default();
+    if path_style == Some(false) && (host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok()) {
+        let why =
+            "path off puts the bucket into the host name, so the endpoint cannot be an IP address";
+        return Err(Refusal::because(Reason::InvalidArgument, why));
+    }
+    let pause_max = match told.health_check_duration {
+        0 => USUAL_PAUSE_MAX,
+        nanoseconds => Duration::from_nanos(nanoseconds),
+    };
+    Ok(RemoteTarget {
+        secret: Secret::new(credentials.secret_key),
+        access_key: credentials.access_key,
+        arn: told.arn,
+        endpoint: told.endpoint,
+        is_secure: told.secure,
+        bucket: told.targetbucket,
+        region: told.region,
+        path_style,
+        pause_max_s: pause_max.as_secs().max(1),
+        source: 0,
+    })
+}

@@ -1,0 +1,172 @@
+//! Calls about tiers, and the JSON in which clients tell of one.
+
+use basalt_iam::identity::Tier;
+use basalt_iam::policy::Action;
+use basalt_store::TierUsage;
+use basalt_wire::admin::call::Form;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::secret::Secret;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// It stands in the record of each version that is on the tier.
+const NAME_BYTES_MAX: usize = 64;
+/// So that the name of a parcel is one that S3 takes.
+const PREFIX_BYTES_MAX: usize = 512;
+/// Those of this store.
+const STORAGE_CLASSES: [&str; 2] = ["STANDARD", "REDUCED_REDUNDANCY"];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Call<'a> {
+    Add,
+    List,
+    Usage,
+    /// With other credentials.
+    Update(&'a str),
+    Check(&'a str),
+    Remove(&'a str),
+}
+
+impl<'a> Call<'a> {
+    pub(crate) fn of(method: &str, path: &'a str) -> Option<Self> {
+        match (method, path, path.strip_prefix("tier/")) {
+            ("PUT", "tier", _) => Some(Self::Add),
+            ("GET", "tier", _) => Some(Self::List),
+            ("GET", "tier-stats", _) => Some(Self::Usage),
+            ("POST", _, Some(name)) => Some(Self::Update(name)),
+            ("GET", _, Some(name)) => Some(Self::Check(name)),
+            ("DELETE", _, Some(name)) => Some(Self::Remove(name)),
+            _ => None,
+        }
+    }
+
+    pub fn action(self) -> Action {
+        match self {
+            Self::List | Self::Usage | Self::Check(_) => Action::ListTier,
+            Self::Add | Self::Update(_) | Self::Remove(_) => Action::SetTier,
+        }
+    }
+
+    pub fn carries(self) -> Form {
+        if matches!(self, Self::Add | Self::Update(_)) { Form::Sealed } else { Form::Nothing }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Told {
+    r#type: String,
+    name: String,
+    s3: Option<Place>,
+    #[serde(rename = "MinIO")]
+    minio: Option<Place>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Place {
+    endpoint: String,
+    access_key: String,
+    secret_key: String,
+    bucket: String,
+    prefix: String,
+    region: String,
+    storage_class: String,
+}
+
+/// A tier as a client tells of it, and its name.
+pub fn parse(document: &[u8]) -> Result<(String, Tier), Refusal> {
+    // What the parser says may quote the document.
+    let told: Told = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
+    let place = match told.r#type.as_str() {
+        "s3" => told.s3,
+        "minio" => told.minio,
+        _ => return Err(Reason::TierTypeUnsupported.into()),
+    };
+    let place = place.ok_or(Reason::BodyUnreadable)?;
+    check_name(&told.name)?;
+    let invalid = |why| Err(Refusal::because(Reason::TierInvalid, why));
+    let is_word =
+        |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    let (scheme, host) = place.endpoint.trim_end_matches('/').split_once("://").unwrap_or_default();
+    if !["http", "https"].contains(&scheme)
+        || host.contains('@')
+        || host.parse::<http::uri::Authority>().is_err()
+    {
+        return invalid("the endpoint is http:// or https:// with HOST or HOST:PORT");
+    }
+    if !is_word(&place.region) || !is_word(&place.storage_class) {
+        return invalid(
+            "a region and a storage class have letters, digits, dashes and underscores",
+        );
+    }
+    if place.prefix.len() > PREFIX_BYTES_MAX || place.prefix.contains(char::is_control) {
+        return invalid("the prefix has at most 512 bytes, and no control characters");
+    }
+    let (endpoint, is_secure) = (host.to_owned(), scheme == "https");
+    let (access_key, secret) = credentials(place.access_key, place.secret_key)?;
+    let Place { bucket, prefix, region, storage_class, .. } = place;
+    let kind = told.r#type;
+    Ok((
+        told.name,
+        Tier {
+            secret,
+            access_key,
+            kind,
+            endpoint,
+            is_secure,
+            bucket,
+            prefix,
+            region,
+            storage_class,
+        },
+    ))
+}
+
+fn check_name(name: &str) -> Result<(), Refusal> {
+    let is_taken =
+        |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
+    if STORAGE_CLASSES.contains(&name) {
+        return Err(Reason::TierNameReserved.into());
+    }
+    let begins_well = name.starts_with(|first: char| first.is_ascii_alphanumeric());
+    match begins_well && name.len() <= NAME_BYTES_MAX && name.bytes().all(is_taken) {
+        true => Ok(()),
+        false => Err(Reason::TierNameInvalid.into()),
+    }
+}
+
+/// Those that a tier is to have from now on.
+pub fn parse_credentials(document: &[u8]) -> Result<(String, Secret), Refusal> {
+    let told: Value = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
+    let text = |name: &str| told[name].as_str().unwrap_or_default().to_owned();
+    credentials(text("access"), text("secret"))
+}
+
+fn credentials(access_key: String, secret: String) -> Result<(String, Secret), Refusal> {
+    match access_key.is_empty() || secret.is_empty() {
+        true => Err(Reason::TierCredentialsMissing.into()),
+        false => Ok((access_key, Secret::new(secret))),
+    }
+}
+
+/// Without its secret.
+pub fn told(name: &str, tier: &Tier) -> Value {
+    let scheme = if tier.is_secure { "https" } else { "http" };
+    let place = json!({
+        "Endpoint": format!("{scheme}://{}", tier.endpoint),
+        "AccessKey": tier.access_key,
+        "SecretKey": "REDACTED",
+        "Bucket": tier.bucket,
+        "Prefix": tier.prefix,
+        "Region": tier.region,
+        "StorageClass": tier.storage_class,
+    });
+    let member = if tier.kind == "s3" { "S3" } else { "MinIO" };
+    json!({ "Version": "v1", "Type": tier.kind, "Name": name, member: place })
+}
+
+pub fn told_usage(name: &str, tier: &Tier, usage: TierUsage) -> Value {
+    let stats = json!({ "totalSize": usage.bytes, "numVersions": usage.versions, "numObjects": usage.objects });
+    json!({ "Name": name, "Type": tier.kind, "Stats": stats })
+}

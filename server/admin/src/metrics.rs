@@ -1,0 +1,517 @@
+//! Prometheus metrics. Those that MinIO also has use its names, so its dashboards keep working; the
+//! others are named `basalt_…`.
+
+mod background;
+pub mod gather;
+pub mod process;
+mod replication;
+mod usage;
+pub(crate) mod usage_scanner;
+mod webhooks;
+
+use std::collections::BTreeMap;
+use std::fmt::{Display, Write};
+use std::rc::Rc;
+
+use basalt_cluster::health::progress::Work;
+use basalt_cluster::health::{Overview, SetState, State};
+use basalt_cluster::layout::Places;
+use basalt_engine::request::DriveStatus;
+use basalt_engine::runtime::spread::Spread;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Spawn};
+use basalt_engine::units::DriveIndex;
+use basalt_engine::usage::Usage;
+use basalt_net::node::NodeIndex;
+use basalt_s3::stats::{ApiCounts, BucketCounts, Counts, FIRST_BYTE_MS, Rejection};
+use basalt_store::Bucket;
+
+use gather::Gathering;
+use process::Reading;
+
+pub use background::{Background, Gauges};
+pub(crate) use usage_scanner::Cycles;
+
+/// Name, help, and how it is read.
+type Figure<T, V = u64> = (&'static str, &'static str, fn(&T) -> V);
+
+/// The sources from which one core renders metrics.
+#[derive(Clone)]
+pub struct Pages {
+    places: Rc<Places>,
+    gathering: Gathering,
+    listeners: [Spread; 2],
+    memory_bytes: u64,
+    /// Since when the node has a master key, if it has one.
+    master_key: Option<Moment>,
+}
+
+impl Pages {
+    pub fn new(
+        places: Rc<Places>,
+        gathering: Gathering,
+        listeners: [Spread; 2],
+        memory_bytes: u64,
+        has_master_key: bool,
+    ) -> Self {
+        let master_key = has_master_key.then(|| gathering.runtime().now());
+        Self { places, gathering, listeners, memory_bytes, master_key }
+    }
+
+    /// Renders a metrics page. `used` is the bucket usage, if known.
+    pub async fn page(
+        self,
+        page: MetricsPage,
+        overview: Overview,
+        used: Option<&[(Bucket, Usage)]>,
+    ) -> String {
+        let teller =
+            Teller { places: &self.places, server: self.places.endpoint(self.places.this) };
+        let mut text = Text::default();
+        match page {
+            // Before the first look at the drives all of them would seem lost.
+            _ if overview.look(<[SetState]>::is_empty) => {}
+            MetricsPage::Cluster => {
+                let nodes = self.places.all_nodes();
+                let connected = nodes.filter(|node| overview.nodes.is_connected(*node)).count();
+                overview.look(|sets| teller.cluster(sets, connected, &mut text));
+                usage::cluster(used, &mut text);
+                let nodes: Vec<NodeIndex> = self.places.all_nodes().collect();
+                overview.look(|sets| teller.drives(&nodes, sets, &mut text));
+                self.node(&teller, true, &mut text).await;
+                if let Some(counts) = self.gathering.sum().await {
+                    replication::replication_of_cluster(
+                        teller.server,
+                        counts.replicated,
+                        &mut text,
+                    );
+                }
+                if let Some(since) = self.master_key {
+                    replication::master_key(teller.server, self.now().since(since), &mut text);
+                }
+            }
+            MetricsPage::Node => {
+                overview.look(|sets| teller.drives(&[self.places.this], sets, &mut text));
+                self.node(&teller, false, &mut text).await;
+            }
+            MetricsPage::Bucket => {
+                teller.buckets(self.gathering.sum().await.as_ref(), &mut text);
+                usage::buckets(used, teller.server, &mut text);
+                let background = self.gathering.background(true).await;
+                if let Some(surveyed) = background.and_then(|all| all.surveyed) {
+                    surveyed.buckets(teller.server, self.now(), &mut text);
+                }
+            }
+            MetricsPage::Resource => teller.readings(&process::machine(), &mut text),
+        }
+        text.out
+    }
+
+    /// The cycles of this node's usage scanner. Starts a scan if one is due.
+    pub async fn cycles(self) -> Cycles {
+        let surveyed = self.gathering.background(true).await.and_then(|all| all.surveyed);
+        surveyed.unwrap_or_default().cycles
+    }
+
+    /// What only this node knows.
+    async fn node(&self, teller: &Teller<'_>, wants_survey: bool, text: &mut Text) {
+        teller.requests(self.gathering.sum().await.as_ref(), text);
+        teller.connections(&self.listeners, text);
+        teller.readings(&process::process(self.memory_bytes), text);
+        replication::replication_of_node(teller.server, text);
+        let Some(background) = self.gathering.background(wants_survey).await else { return };
+        teller.background(&background, self.now(), text);
+        if let Some(surveyed) = &background.surveyed {
+            surveyed.cluster(teller.server, self.now(), text);
+        }
+    }
+
+    fn now(&self) -> Moment {
+        self.gathering.runtime().now()
+    }
+}
+
+/// Writes this node's metrics.
+struct Teller<'a> {
+    places: &'a Places,
+    /// This node.
+    server: &'a str,
+}
+
+impl Teller<'_> {
+    fn cluster(&self, sets: &[SetState], connected: usize, text: &mut Text) {
+        let online: usize = sets.iter().map(SetState::online).sum();
+        let total = self.places.count(None);
+        let nodes = self.places.nodes.len();
+        let bytes = |of: fn(&DriveStatus) -> u64| {
+            let raw = |set: &SetState| set.drives.iter().map(|(_, drive)| of(drive)).sum::<u64>();
+            let data =
+                |set: &SetState| raw(set) / set.quorums.drives as u64 * set.data_drives as u64;
+            (sets.iter().map(raw).sum::<u64>(), sets.iter().map(data).sum::<u64>())
+        };
+        let write_quorum = sets.iter().map(SetState::write_quorum).max().unwrap_or_default();
+        let (raw_total, usable_total) = bytes(|drive| drive.capacity_bytes);
+        let (raw_free, usable_free) = bytes(|drive| drive.free_bytes);
+        for (name, help, value) in [
+            (
+                "minio_cluster_capacity_raw_total_bytes",
+                "Raw capacity of all drives in bytes.",
+                raw_total,
+            ),
+            ("minio_cluster_capacity_raw_free_bytes", "Free bytes of all drives.", raw_free),
+            (
+                "minio_cluster_capacity_usable_total_bytes",
+                "Capacity after parity in bytes.",
+                usable_total,
+            ),
+            ("minio_cluster_capacity_usable_free_bytes", "Free bytes after parity.", usable_free),
+            ("minio_cluster_drive_online_total", "Online drives.", online as u64),
+            ("minio_cluster_drive_offline_total", "Offline drives.", (total - online) as u64),
+            (
+                "minio_cluster_write_quorum",
+                "Highest write quorum of any erasure set.",
+                write_quorum as u64,
+            ),
+            ("minio_cluster_drive_total", "Drives.", total as u64),
+            ("minio_cluster_nodes_online_total", "Online nodes.", connected as u64),
+            ("minio_cluster_nodes_offline_total", "Offline nodes.", (nodes - connected) as u64),
+            (
+                "minio_cluster_health_status",
+                "1 if every erasure set has read and write quorum.",
+                u64::from(State::of_all(sets).can_write()),
+            ),
+        ] {
+            text.family(name, help, "gauge");
+            text.sample(name, &[], value);
+        }
+        text.family("minio_software_version_info", "Server version.", "gauge");
+        let version: &dyn Display = &env!("CARGO_PKG_VERSION");
+        let labels: [(&str, &dyn Display); 2] = [("server", &self.server), ("version", version)];
+        text.sample("minio_software_version_info", &labels, 1);
+        let figures: [Figure<SetState>; 5] = [
+            ("online_drives", "Online drives in the erasure set.", |set| set.online() as u64),
+            ("healing_drives", "Online drives in the erasure set that are healing.", |set| {
+                set.healing() as u64
+            }),
+            ("read_quorum", "Drives required for reads.", |set| set.read_quorum() as u64),
+            ("write_quorum", "Drives required for writes.", |set| set.write_quorum() as u64),
+            ("status", "1 if the erasure set has read and write quorum.", |set| {
+                u64::from(set.state().can_write())
+            }),
+        ];
+        for (figure, help, value) in figures {
+            let name = format!("minio_cluster_health_erasure_set_{figure}");
+            text.family(&name, help, "gauge");
+            for set in sets {
+                let (pool, _) = self.places.pool_of(set.set);
+                text.sample(&name, &[("pool", &pool), ("set", &set.set.0)], value(set));
+            }
+        }
+        let name = "basalt_erasure_set_state";
+        text.family(name, "1 for the state that the set is in, 0 for the others.", "gauge");
+        for set in sets {
+            let (pool, _) = self.places.pool_of(set.set);
+            for state in State::ALL {
+                let labels: [(&str, &dyn Display); 3] =
+                    [("pool", &pool), ("set", &set.set.0), ("state", &state.name())];
+                text.sample(name, &labels, u8::from(set.state() == state));
+            }
+        }
+    }
+
+    /// Of each drive of these nodes that answers.
+    fn drives(&self, nodes: &[NodeIndex], sets: &[SetState], text: &mut Text) {
+        let figures: [Figure<DriveStatus>; 10] = [
+            ("minio_node_drive_total_bytes", "Bytes the drive can hold.", |one| one.capacity_bytes),
+            ("minio_node_drive_free_bytes", "Bytes free for objects.", |one| one.free_bytes),
+            ("minio_node_drive_used_bytes", "Bytes in use.", |one| {
+                one.capacity_bytes.saturating_sub(one.free_bytes)
+            }),
+            (
+                "basalt_unsettled_records",
+                "Keys on the drive that are being written or pending heal.",
+                |one| one.unsettled,
+            ),
+            ("basalt_drive_keys", "Keys in the drive's index.", |one| one.keys),
+            ("basalt_drive_journal_used_bytes", "Journal bytes in use.", |one| {
+                one.journal_used_bytes
+            }),
+            ("basalt_drive_map_epoch", "Version of the erasure set's map.", |one| one.map.epoch.0),
+            ("basalt_drive_payload_bytes", "Bytes of the shards on the drive.", |one| {
+                one.payload_bytes
+            }),
+            ("basalt_drive_scrubbed_bytes", "Shard bytes verified in this scrub pass.", |one| {
+                one.scrubbed_bytes
+            }),
+            (
+                "basalt_drive_wrong_shards",
+                "Corrupt shards found since the drive was opened.",
+                |one| one.unsound,
+            ),
+        ];
+        for (name, help, value) in figures {
+            let of_drive = |set: &SetState, position| set.status(position).map(value);
+            self.by_drive(nodes, sets, (name, help), of_drive, text);
+        }
+        let figures: [Figure<Work, Option<u64>>; 5] = [
+            ("basalt_drive_scrub_bytes_per_second", "Scrub rate in bytes per second.", |work| {
+                Some(work.scrub.bytes_per_second())
+            }),
+            (
+                "basalt_drive_scrub_left_seconds",
+                "Estimated seconds left in this scrub pass.",
+                |work| Some(work.scrub.left()?.as_secs()),
+            ),
+            ("basalt_drive_fill_missing_bytes", "Bytes left to heal onto the drive.", |work| {
+                Some(work.fill?.all - work.fill?.done)
+            }),
+            ("basalt_drive_fill_bytes_per_second", "Healing rate in bytes per second.", |work| {
+                Some(work.fill?.bytes_per_second())
+            }),
+            (
+                "basalt_drive_fill_left_seconds",
+                "Estimated seconds until the drive is healed.",
+                |work| Some(work.fill?.left()?.as_secs()),
+            ),
+        ];
+        for (name, help, value) in figures {
+            let of_drive = |set: &SetState, position| {
+                set.status(position)?;
+                value(set.works.get(&position)?)
+            };
+            self.by_drive(nodes, sets, (name, help), of_drive, text);
+        }
+        let counts = nodes.iter().map(|&node| {
+            let of_node = |set: &SetState| {
+                let drives = set.drives.iter().filter(|(at, _)| set.drive_state(*at).is_online());
+                drives.filter(|(at, _)| self.places.seat(set.set, *at).node == node).count()
+            };
+            let online: usize = sets.iter().map(of_node).sum();
+            let total = self.places.count(Some(node));
+            (self.places.endpoint(node), [online, total - online, total])
+        });
+        let counts: Vec<(&str, [usize; 3])> = counts.collect();
+        for (index, (name, help)) in [
+            ("minio_node_drive_online_total", "Online drives of the node."),
+            ("minio_node_drive_offline_total", "Offline drives of the node."),
+            ("minio_node_drive_total", "Drives of the node."),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            text.family(name, help, "gauge");
+            for (endpoint, counts) in &counts {
+                text.sample(name, &[("server", endpoint)], counts[index]);
+            }
+        }
+    }
+
+    /// One figure of each drive of these nodes that has it.
+    fn by_drive(
+        &self,
+        nodes: &[NodeIndex],
+        sets: &[SetState],
+        (name, help): (&str, &str),
+        value: impl Fn(&SetState, DriveIndex) -> Option<u64>,
+        text: &mut Text,
+    ) {
+        text.family(name, help, "gauge");
+        for set in sets {
+            for (position, _) in &set.drives {
+                let seat = self.places.seat(set.set, *position);
+                let Some(value) = value(set, *position).filter(|_| nodes.contains(&seat.node))
+                else {
+                    continue;
+                };
+                let labels: [(&str, &dyn Display); 4] = [
+                    ("server", &self.places.endpoint(seat.node)),
+                    ("drive", &seat.path),
+                    ("set", &set.set.0),
+                    ("position", &position.0),
+                ];
+                text.sample(name, &labels, value);
+            }
+        }
+    }
+
+    /// Since the process started, over all cores. Counters that lack a core are left out: a smaller
+    /// number would be taken for a restart.
+    fn requests(&self, counts: Option<&Counts>, text: &mut Text) {
+        let Some(counts) = counts else { return };
+        let server: (&str, &dyn Display) = ("server", &self.server);
+        apis("minio_s3_requests", server, [(None, &counts.apis)], text);
+        let reasons = Rejection::ALL.map(|reason| match reason {
+            Rejection::Auth => ("auth", "Requests rejected for an auth failure."),
+            Rejection::Time => ("timestamp", "Requests rejected for an invalid timestamp."),
+            Rejection::Header => ("header", "Requests rejected for an invalid header."),
+            Rejection::Invalid => ("invalid", "Requests rejected as invalid."),
+        });
+        for ((reason, help), count) in reasons.into_iter().zip(counts.rejected) {
+            let name = format!("minio_s3_requests_rejected_{reason}_total");
+            text.family(&name, help, "counter");
+            text.sample(&name, &[server], count);
+        }
+        for (name, help, count) in [
+            ("minio_s3_traffic_received_bytes", "Bytes received.", counts.received_bytes),
+            ("minio_s3_traffic_sent_bytes", "Bytes sent.", counts.sent_bytes),
+            ("basalt_drive_requests_total", "Requests to drives.", counts.drive_requests),
+            ("basalt_node_frames_sent_total", "Frames to other nodes.", counts.frames),
+            ("basalt_core_messages_total", "Messages between cores.", counts.core_messages),
+            ("basalt_read_windows_total", "Windows of object data read.", counts.windows.read),
+        ] {
+            text.family(name, help, "counter");
+            text.sample(name, &[server], count);
+        }
+        let name = "basalt_read_windows_rebuilt_total";
+        text.family(name, "Read windows that needed shard reconstruction.", "counter");
+        text.sample(name, &[("cause", &"missing"), server], counts.windows.rebuilt_missing);
+        text.sample(name, &[("cause", &"slow"), server], counts.windows.rebuilt_slow);
+        for (name, help, bytes) in [
+            ("basalt_index_memory_bytes", "Memory of the drives' indexes.", counts.index_bytes),
+            (
+                "basalt_index_memory_limit_bytes",
+                "Memory limit of the drives' indexes.",
+                counts.index_bytes_max,
+            ),
+        ] {
+            text.family(name, help, "gauge");
+            text.sample(name, &[server], bytes);
+        }
+        webhooks::tell(counts, self.server, text);
+    }
+
+    /// By core, so that it is seen whether they are spread.
+    fn connections(&self, listeners: &[Spread], text: &mut Text) {
+        let mut open: BTreeMap<u16, u32> = BTreeMap::new();
+        for (core, count) in listeners.iter().flat_map(Spread::open) {
+            *open.entry(core.0).or_default() += count;
+        }
+        let name = "basalt_core_connections";
+        text.family(name, "Connections that the core serves.", "gauge");
+        for (core, count) in &open {
+            text.sample(name, &[("server", &self.server), ("core", core)], count);
+        }
+    }
+
+    fn buckets(&self, counts: Option<&Counts>, text: &mut Text) {
+        let Some(counts) = counts else { return };
+        let server: (&str, &dyn Display) = ("server", &self.server);
+        let of_buckets = counts.buckets.iter().map(|(name, bucket)| (Some(name), &bucket.apis));
+        apis("minio_bucket_requests", server, of_buckets, text);
+        let figures: [Figure<BucketCounts>; 2] = [
+            ("minio_bucket_traffic_received_bytes", "Request body bytes received.", |one| {
+                one.received_bytes
+            }),
+            ("minio_bucket_traffic_sent_bytes", "Response body bytes sent.", |one| one.sent_bytes),
+        ];
+        for (name, help, value) in figures {
+            text.family(name, help, "counter");
+            for (bucket, counted) in &counts.buckets {
+                text.sample(name, &[server, ("bucket", bucket)], value(counted));
+            }
+        }
+    }
+
+    fn readings(&self, readings: &[Reading], text: &mut Text) {
+        for Reading { name, help, kind, value } in readings {
+            text.single(name, help, kind, self.server, value);
+        }
+    }
+}
+
+/// The figures of each operation, and of each bucket where there are any.
+fn apis<'a>(
+    prefix: &str,
+    server: (&str, &dyn Display),
+    counted: impl IntoIterator<Item = (Option<&'a String>, &'a BTreeMap<&'static str, ApiCounts>)>,
+    text: &mut Text,
+) {
+    let counted: Vec<_> = counted.into_iter().collect();
+    let figures: [Figure<ApiCounts>; 6] = [
+        ("total", "Requests.", |api| api.requests),
+        ("inflight_total", "Requests in flight.", |api| api.in_flight),
+        ("canceled_total", "Requests cancelled by the client.", |api| api.canceled),
+        ("errors_total", "Responses with a 4xx or 5xx status.", |api| {
+            api.errors_4xx + api.errors_5xx
+        }),
+        ("4xx_errors_total", "Responses with a 4xx status.", |api| api.errors_4xx),
+        ("5xx_errors_total", "Responses with a 5xx status.", |api| api.errors_5xx),
+    ];
+    for (figure, help, value) in figures {
+        let name = format!("{prefix}_{figure}");
+        let kind = if figure == "inflight_total" { "gauge" } else { "counter" };
+        text.family(&name, help, kind);
+        for (bucket, apis) in &counted {
+            for (api, counted) in *apis {
+                let api = api.to_ascii_lowercase();
+                let api: (&str, &dyn Display) = ("api", &api);
+                match bucket {
+                    Some(bucket) => {
+                        text.sample(&name, &[server, ("bucket", bucket), api], value(counted));
+                    }
+                    None => text.sample(&name, &[server, api], value(counted)),
+                }
+            }
+        }
+    }
+    let name = format!("{prefix}_ttfb_seconds_distribution");
+    text.family(&name, "Requests by time to first byte.", "gauge");
+    for (bucket, apis) in &counted {
+        for (api, counted) in *apis {
+            let api = api.to_ascii_lowercase();
+            let ends = FIRST_BYTE_MS.iter().map(|&end| (end as f64 / 1000.0).to_string());
+            let mut sum = 0;
+            for (end, count) in ends.chain(["+Inf".to_owned()]).zip(counted.first_byte) {
+                sum += count;
+                let mut labels: Vec<(&str, &dyn Display)> =
+                    vec![server, ("api", &api), ("le", &end)];
+                if let Some(bucket) = bucket {
+                    labels.insert(1, ("bucket", bucket));
+                }
+                text.sample(&name, &labels, sum);
+            }
+        }
+    }
+}
+
+/// Prometheus' text format.
+#[derive(Default)]
+struct Text {
+    out: String,
+}
+
+impl Text {
+    // Writing to a string cannot fail.
+    fn family(&mut self, name: &str, help: &str, kind: &str) {
+        let _ = writeln!(self.out, "# HELP {name} {help}\n# TYPE {name} {kind}");
+    }
+
+    /// A family that has one sample on each node.
+    fn single(&mut self, name: &str, help: &str, kind: &str, server: &str, value: impl Display) {
+        self.family(name, help, kind);
+        self.sample(name, &[("server", &server)], value);
+    }
+
+    fn sample(&mut self, name: &str, labels: &[(&str, &dyn Display)], value: impl Display) {
+        self.out.push_str(name);
+        for (index, (label, value)) in labels.iter().enumerate() {
+            let separator = if index == 0 { '{' } else { ',' };
+            let value = value.to_string();
+            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            let _ = write!(self.out, "{separator}{label}=\"{value}\"");
+        }
+        let close = if labels.is_empty() { "" } else { "}" };
+        let _ = writeln!(self.out, "{close} {value}");
+    }
+}
+
+#[cfg(test)]
+mod tests;
+
+/// The pages of metrics, as MinIO divides them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MetricsPage {
+    Cluster,
+    Node,
+    Bucket,
+    Resource,
+}

@@ -1,0 +1,204 @@
+//! Per-core metrics of drives, healing, peer connections and the usage scanner. A core reports
+//! cached values and starts slow measurements for the next scrape.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_cluster::layout::Places;
+use basalt_cluster::local_drives::Hosts;
+use basalt_cluster::supervisor::Measured;
+use basalt_engine::runtime::CoreId;
+use basalt_engine::seam::{Aside, Clock, Moment, Spawn};
+use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_net::link;
+use basalt_settings::dynamic::Adjusted;
+use basalt_store::{ExpiryCounts, Store};
+
+use super::usage_scanner::{Survey, Surveyed};
+use super::{Figure, Teller, Text};
+
+/// For so long it is believed what a file system said.
+const INODES_KEPT: Duration = Duration::from_secs(10);
+
+type Seat = (SetIndex, DriveIndex);
+
+/// Of one core, or of several that were added up.
+#[derive(Default)]
+pub struct Background {
+    drives: BTreeMap<Seat, Drive>,
+    sent_bytes: u64,
+    received_bytes: u64,
+    expiry: ExpiryCounts,
+    settled: u64,
+    /// When a key was settled last, or else when the core began.
+    settled_at: Moment,
+    pub(super) surveyed: Option<Surveyed>,
+}
+
+struct Drive {
+    measured: Measured,
+    free_inodes: Option<u64>,
+}
+
+impl Background {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.drives.extend(other.drives);
+        self.sent_bytes += other.sent_bytes;
+        self.received_bytes += other.received_bytes;
+        self.expiry.add(other.expiry);
+        self.settled += other.settled;
+        self.settled_at = self.settled_at.max(other.settled_at);
+        self.surveyed = self.surveyed.take().or(other.surveyed);
+    }
+}
+
+/// Where one core reads it.
+pub struct Gauges {
+    store: Store,
+    places: Rc<Places>,
+    hosts: Hosts,
+    inodes: BTreeMap<Seat, Rc<Inodes>>,
+    survey: Option<Rc<Survey>>,
+    began: Moment,
+}
+
+#[derive(Default)]
+struct Inodes {
+    free: Cell<Option<u64>>,
+    /// A file system that hangs keeps one thread, however often metrics are read.
+    is_asked: Cell<bool>,
+}
+
+impl Gauges {
+    pub fn new(store: Store, places: Rc<Places>, hosts: Hosts, adjusted: Adjusted) -> Self {
+        let inodes = hosts.keys().map(|seat| (*seat, Rc::default())).collect();
+        let is_first = store.runtime().core() == CoreId(0);
+        let pause = move || adjusted.borrow().expiry.interval;
+        let survey = is_first.then(|| Survey::new(store.clone(), places.nodes.len() as u32, pause));
+        Self { began: store.runtime().now(), store, places, hosts, inodes, survey }
+    }
+
+    pub fn read(&self, wants_survey: bool) -> Background {
+        let drives = self.hosts.iter().map(|(seat, host)| {
+            let free_inodes = host.drive().and_then(|_| self.free_inodes(*seat));
+            (*seat, Drive { measured: host.measured(), free_inodes })
+        });
+        let surveyed = self.survey.as_ref().filter(|_| wants_survey).map(|survey| {
+            survey.begin_if_due();
+            survey.surveyed()
+        });
+        let (settled, settled_at) = self.store.settled();
+        Background {
+            drives: drives.collect(),
+            sent_bytes: link::bytes_sent(),
+            received_bytes: link::bytes_received(),
+            expiry: self.store.expiry_counts(),
+            settled,
+            settled_at: settled_at.max(self.began),
+            surveyed,
+        }
+    }
+
+    /// A block device has none.
+    fn free_inodes(&self, seat: Seat) -> Option<u64> {
+        let inodes = Rc::clone(&self.inodes[&seat]);
+        let known = inodes.free.get();
+        if !inodes.is_asked.replace(true) {
+            let directory = Path::new(&self.places.seat(seat.0, seat.1).path).join(".");
+            let runtime = self.store.runtime().clone();
+            self.store.runtime().spawn(async move {
+                let told = runtime.aside(move || rustix::fs::statvfs(directory).ok()).await;
+                inodes.free.set(told.ok().flatten().map(|told| told.f_ffree));
+                runtime.sleep(INODES_KEPT).await;
+                inodes.is_asked.set(false);
+            });
+        }
+        known
+    }
+}
+
+impl Teller<'_> {
+    pub(super) fn background(&self, all: &Background, now: Moment, text: &mut Text) {
+        for (name, help, count) in [
+            ("minio_inter_node_traffic_sent_bytes", "Bytes sent to other nodes.", all.sent_bytes),
+            (
+                "minio_inter_node_traffic_received_bytes",
+                "Bytes received from other nodes.",
+                all.received_bytes,
+            ),
+            ("basalt_settled_keys_total", "Keys healed to full redundancy.", all.settled),
+            (
+                "minio_node_ilm_versions_scanned",
+                "Versions checked against lifecycle rules.",
+                all.expiry.judged,
+            ),
+            (
+                "basalt_lifecycle_expired_total",
+                "Versions deleted by lifecycle rules.",
+                all.expiry.expired,
+            ),
+            (
+                "basalt_lifecycle_aborted_total",
+                "Multipart uploads aborted by lifecycle rules.",
+                all.expiry.aborted,
+            ),
+            (
+                "basalt_lifecycle_failures_total",
+                "Failed lifecycle actions, retried in a later pass.",
+                all.expiry.failures,
+            ),
+            ("basalt_lifecycle_passes_total", "Lifecycle passes over a bucket.", all.expiry.passes),
+        ] {
+            text.single(name, help, "counter", self.server, count);
+        }
+        let name = "minio_heal_time_last_activity_nano_seconds";
+        let idle = now.since(all.settled_at).as_nanos();
+        text.single(
+            name,
+            "Nanoseconds since a key was last healed, or since start-up.",
+            "gauge",
+            self.server,
+            idle,
+        );
+        self.own_drives(&all.drives, text);
+    }
+
+    fn own_drives(&self, drives: &BTreeMap<Seat, Drive>, text: &mut Text) {
+        let server: (&str, &dyn Display) = ("server", &self.server);
+        let path = |seat: &Seat| &self.places.seat(seat.0, seat.1).path;
+        let figures: [Figure<Drive, Option<u64>>; 4] = [
+            ("free_inodes", "Free inodes of the drive's file system.", |one| one.free_inodes),
+            ("io_waiting", "Requests waiting for the drive.", |one| Some(one.measured.waiting)),
+            ("errors_availability", "Failed drive requests.", |one| Some(one.measured.failures)),
+            ("errors_timeout", "Drive timeouts.", |one| Some(one.measured.silences)),
+        ];
+        for (figure, help, value) in figures {
+            let name = format!("minio_node_drive_{figure}");
+            text.family(
+                &name,
+                help,
+                if figure.starts_with("errors") { "counter" } else { "gauge" },
+            );
+            for (seat, drive) in drives {
+                if let Some(value) = value(drive) {
+                    text.sample(&name, &[server, ("drive", path(seat))], value);
+                }
+            }
+        }
+        let name = "minio_node_drive_latency_us";
+        text.family(name, "Mean latency in microseconds of requests that waited for the drive in the last minute.", "gauge");
+        for (seat, drive) in drives {
+            for (kind, mean) in &drive.measured.means {
+                text.sample(
+                    name,
+                    &[server, ("drive", path(seat)), ("api", kind)],
+                    mean.as_micros(),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Collects counters and traces from all cores. Each core owns its data and answers queries by
+//! message, so cores share nothing between queries.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
+use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::seam::{Clock, Moment, Spawn};
+use basalt_net::wire::message::{Awaited, Wanted};
+use basalt_s3::stats::Counts;
+use futures_channel::mpsc;
+use futures_util::StreamExt;
+use futures_util::future::{Either, select};
+
+use super::background::Background;
+
+/// Words that may wait for one core; more senders wait for room.
+const QUEUE_WORDS: usize = 64;
+/// How long all cores may take to answer.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// A query or reply between cores.
+pub enum Word {
+    Ask { from: CoreId, ticket: u64, question: Question },
+    Answer { ticket: u64, known: Known },
+}
+
+#[derive(Clone, Copy)]
+pub enum Question {
+    Counts,
+    Background {
+        wants_survey: bool,
+    },
+    /// The requests that have ended in a span of time, its end included.
+    Traces {
+        wanted: Wanted,
+        after: Moment,
+        until: Moment,
+    },
+    /// The events of such a span.
+    Events {
+        awaited: Awaited,
+        after: Moment,
+        until: Moment,
+    },
+    /// Has requests of S3 wait, or go on.
+    Freeze(bool),
+    /// Only whether the core answers.
+    Pulse,
+}
+
+/// A core's reply to a query.
+pub enum Known {
+    Counts(Box<Counts>),
+    Background(Box<Background>),
+    Lines(Vec<(Moment, String)>),
+    Done,
+}
+
+pub fn queues(cores: u16) -> (Outbox<Word>, Vec<Inlet<Word>>) {
+    outbox(cores, QUEUE_WORDS)
+}
+
+/// One core's handle for sending and answering queries.
+#[derive(Clone)]
+pub struct Gathering {
+    shared: Rc<Shared>,
+}
+
+struct Shared {
+    runtime: GlommioRuntime,
+    words: Outbox<Word>,
+    cores: u16,
+    open: RefCell<Open>,
+}
+
+/// This core's queries that still await replies.
+#[derive(Default)]
+struct Open {
+    last_ticket: u64,
+    waiting: BTreeMap<u64, mpsc::UnboundedSender<Known>>,
+}
+
+impl Gathering {
+    pub fn new(runtime: &GlommioRuntime, words: Outbox<Word>, cores: u16) -> Self {
+        let (runtime, open) = (runtime.clone(), RefCell::default());
+        Self { shared: Rc::new(Shared { runtime, words, cores, open }) }
+    }
+
+    pub fn runtime(&self) -> &GlommioRuntime {
+        &self.shared.runtime
+    }
+
+    /// From now on this core answers, with what `know` gives.
+    pub fn attach(&self, inlet: Inlet<Word>, know: impl Fn(Question) -> Known + 'static) {
+        let shared = Rc::clone(&self.shared);
+        inlet.attach(&self.shared.runtime, move |word| match word {
+            Word::Ask { from, ticket, question } => {
+                shared.send(from, Word::Answer { ticket, known: know(question) });
+            }
+            Word::Answer { ticket, known } => {
+                // Whoever asked may have gone.
+                if let Some(waiting) = shared.open.borrow().waiting.get(&ticket) {
+                    let _ = waiting.unbounded_send(known);
+                }
+            }
+        });
+    }
+
+    /// The sum over all cores; `None` where one of them does not answer, as when the node stops.
+    pub async fn sum(&self) -> Option<Counts> {
+        let mut sum = Counts::default();
+        for known in self.ask_all(Question::Counts).await? {
+            if let Known::Counts(counts) = known {
+                sum.add(&counts);
+            }
+        }
+        Some(sum)
+    }
+
+    /// Of all cores; `None` as above.
+    pub(crate) async fn background(&self, wants_survey: bool) -> Option<Background> {
+        let mut all = Background::default();
+        for known in self.ask_all(Question::Background { wants_survey }).await? {
+            if let Known::Background(of_core) = known {
+                all.add(*of_core);
+            }
+        }
+        Some(all)
+    }
+
+    /// The traces or events of all cores, in the order in which they came; `None` as above.
+    pub async fn lines(&self, question: Question) -> Option<String> {
+        let mut lines = Vec::new();
+        for known in self.ask_all(question).await? {
+            if let Known::Lines(seen) = known {
+                lines.extend(seen);
+            }
+        }
+        lines.sort_by_key(|(at, _)| *at);
+        Some(lines.into_iter().map(|(_, line)| line).collect())
+    }
+
+    /// `None` where a core does not answer, as when the node stops.
+    pub async fn ask_all(&self, question: Question) -> Option<Vec<Known>> {
+        let (sender, answers) = mpsc::unbounded();
+        let ticket = self.shared.open.borrow_mut().issue(sender);
+        let from = self.shared.runtime.core();
+        for core in 0..self.shared.cores {
+            self.shared.send(CoreId(core), Word::Ask { from, ticket, question });
+        }
+        let answers = pin!(answers.take(usize::from(self.shared.cores)).collect());
+        let patience = pin!(self.shared.runtime.sleep(PATIENCE));
+        let answers = match select(answers, patience).await {
+            Either::Left((answers, _)) => Some(answers),
+            Either::Right(_) => None,
+        };
+        self.shared.open.borrow_mut().waiting.remove(&ticket);
+        answers
+    }
+}
+
+impl Shared {
+    fn send(&self, core: CoreId, word: Word) {
+        let (runtime, words) = (self.runtime.clone(), self.words.clone());
+        self.runtime.spawn(async move { words.post_or_wait(&runtime, core, word).await });
+    }
+}
+
+impl Open {
+    fn issue(&mut self, sender: mpsc::UnboundedSender<Known>) -> u64 {
+        // Those whose clients left while they were asked.
+        self.waiting.retain(|_, waiting| !waiting.is_closed());
+        self.last_ticket += 1;
+        self.waiting.insert(self.last_ticket, sender);
+        self.last_ticket
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU16, Ordering};
+    use std::sync::{Arc, Mutex};
+
+    use basalt_engine::runtime::{Options, start};
+
+    use super::*;
+
+    #[test]
+    fn every_core_asks_and_answers() {
+        const CORES: u16 = 2;
+        let asking = Arc::new(AtomicU16::new(CORES));
+        let (words, inlets) = queues(CORES);
+        let inlets = Arc::new(Mutex::new(inlets.into_iter().map(Some).collect::<Vec<_>>()));
+        let running = start(&Options::new(CORES, 1 << 20), move |runtime| {
+            let (words, inlets) = (words.clone(), Arc::clone(&inlets));
+            let asking = Arc::clone(&asking);
+            async move {
+                let core = runtime.core();
+                let inlet = inlets.lock().expect("nobody panicked")[usize::from(core.0)].take();
+                let gathering = Gathering::new(&runtime, words, CORES);
+                gathering.attach(inlet.expect("each core starts once"), move |of| match of {
+                    Question::Counts => Known::Counts(Box::new(Counts {
+                        received_bytes: 1 + u64::from(core.0),
+                        ..Counts::default()
+                    })),
+                    // The later the core, the earlier its request.
+                    Question::Traces { until, .. } | Question::Events { until, .. } => {
+                        let ended = Moment(until.0 - u64::from(core.0));
+                        Known::Lines(vec![(ended, core.0.to_string())])
+                    }
+                    Question::Background { .. } | Question::Freeze(_) | Question::Pulse => {
+                        Known::Done
+                    }
+                });
+                let wanted = Wanted { s3: true, internal: true, only_failed: false, nanos_min: 0 };
+                for _ in 0..100 {
+                    assert_eq!(gathering.sum().await.expect("all answer").received_bytes, 3);
+                    let traces = gathering
+                        .lines(Question::Traces { wanted, after: Moment(0), until: runtime.now() })
+                        .await;
+                    assert_eq!(traces.as_deref(), Some("10"));
+                }
+                assert!(gathering.shared.open.borrow().waiting.is_empty());
+                // A core that leaves does not answer any more.
+                asking.fetch_sub(1, Ordering::AcqRel);
+                let deadline = runtime.now().plus(2 * PATIENCE);
+                while asking.load(Ordering::Acquire) > 0 {
+                    assert!(runtime.now() < deadline, "the other core is done as well");
+                    runtime.sleep(Duration::from_millis(1)).await;
+                }
+            }
+        });
+        running.expect("cores start").join().expect("all were answered");
+    }
+}

@@ -1,0 +1,355 @@
+//! The usage scanner: lists the versions of all buckets for the size and version-count
+//! distributions, which drives do not track. Its counters and cycles are named after MinIO's
+//! scanner.
+//!
+//! The scanner only lists. A scan starts when metrics or cycles are requested, so an unmonitored
+//! deployment is not scanned. It sleeps so that all nodes together list for a fiftieth of the time.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use basalt_config::pacing::rest_for;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn, WallMs};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::version::VersionName;
+use basalt_store::{Error, ListVersions, ListedVersion, Result, Store};
+use bytes::Bytes;
+
+use super::Text;
+
+const PAGE_VERSIONS: u32 = 1000;
+/// So many times as long as it has listed, a node rests for each node that there is.
+const REST_FACTOR: u32 = 50;
+/// A page counts as no longer than this: it has waited for something, and not worked.
+const PAGE_TIME_MAX: Duration = Duration::from_millis(100);
+/// Pages between two rests: a small store is seen at once.
+const PAGES_AT_ONCE: u32 = 4;
+/// After a pass that failed.
+const RETRY: Duration = Duration::from_secs(10);
+/// Of so many passes it is remembered when they ended: clients look at no more.
+const ENDS_MAX: usize = 16;
+
+/// MinIO's label of a range, its first value, and the one behind its last.
+type Range = (&'static str, u64, u64);
+
+/// The sixth spans the four before it.
+const SIZES: [Range; 11] = [
+    ("LESS_THAN_1024_B", 0, 1 << 10),
+    ("BETWEEN_1024_B_AND_64_KB", 1 << 10, 64 << 10),
+    ("BETWEEN_64_KB_AND_256_KB", 64 << 10, 256 << 10),
+    ("BETWEEN_256_KB_AND_512_KB", 256 << 10, 512 << 10),
+    ("BETWEEN_512_KB_AND_1_MB", 512 << 10, 1 << 20),
+    ("BETWEEN_1024B_AND_1_MB", 1 << 10, 1 << 20),
+    ("BETWEEN_1_MB_AND_10_MB", 1 << 20, 10 << 20),
+    ("BETWEEN_10_MB_AND_64_MB", 10 << 20, 64 << 20),
+    ("BETWEEN_64_MB_AND_128_MB", 64 << 20, 128 << 20),
+    ("BETWEEN_128_MB_AND_512_MB", 128 << 20, 512 << 20),
+    ("GREATER_THAN_512_MB", 512 << 20, u64::MAX),
+];
+const VERSIONS: [Range; 7] = [
+    ("UNVERSIONED", 0, 1),
+    ("SINGLE_VERSION", 1, 2),
+    ("BETWEEN_2_AND_10", 2, 10),
+    ("BETWEEN_10_AND_100", 10, 100),
+    ("BETWEEN_100_AND_1000", 100, 1000),
+    ("BETWEEN_1000_AND_10000", 1000, 10_000),
+    ("GREATER_THAN_10000", 10_000, u64::MAX),
+];
+
+/// Keys by the bytes of all their versions, and by how many of these have an id.
+#[derive(Default)]
+struct Distribution {
+    sizes: [u64; SIZES.len()],
+    versions: [u64; VERSIONS.len()],
+}
+
+/// Scan counters since the process started.
+#[derive(Clone, Copy, Default)]
+struct Passed {
+    keys: u64,
+    versions: u64,
+    folders: u64,
+    buckets_begun: u64,
+    buckets_ended: u64,
+}
+
+/// The passes since the process started.
+#[derive(Clone, Default, Debug)]
+pub struct Cycles {
+    /// How many came to their end.
+    pub(crate) count: u64,
+    /// When the last of those did, the oldest first.
+    pub(crate) ends: Vec<WallMs>,
+    /// When the newest pass began.
+    pub(crate) began: Option<WallMs>,
+    pub(crate) is_under_way: bool,
+}
+
+impl Cycles {
+    fn begin(&mut self, now: WallMs) {
+        (self.began, self.is_under_way) = (Some(now), true);
+    }
+
+    fn complete(&mut self, now: WallMs) {
+        self.count += 1;
+        if self.ends.len() == ENDS_MAX {
+            self.ends.remove(0);
+        }
+        self.ends.push(now);
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Surveyed {
+    passed: Passed,
+    pub(super) cycles: Cycles,
+    /// When the last whole pass ended, and what it found in each bucket.
+    last: Option<(Moment, Arc<BTreeMap<String, Distribution>>)>,
+}
+
+/// The usage scanner, which runs on one core of the node.
+pub(super) struct Survey {
+    store: Store,
+    nodes: u32,
+    /// Between two passes, as it is set now.
+    pause: Box<dyn Fn() -> Duration>,
+    /// It walks, or pauses.
+    is_busy: Cell<bool>,
+    /// Pages since the last rest, and how long they took.
+    unrested: Cell<(u32, Duration)>,
+    surveyed: RefCell<Surveyed>,
+}
+
+impl Survey {
+    pub(super) fn new(
+        store: Store,
+        nodes: u32,
+        pause: impl Fn() -> Duration + 'static,
+    ) -> Rc<Self> {
+        let (is_busy, unrested, surveyed) = Default::default();
+        Rc::new(Self { store, nodes, pause: Box::new(pause), is_busy, unrested, surveyed })
+    }
+
+    pub(super) fn surveyed(&self) -> Surveyed {
+        self.surveyed.borrow().clone()
+    }
+
+    pub(super) fn begin_if_due(self: &Rc<Self>) {
+        if self.is_busy.replace(true) {
+            return;
+        }
+        self.surveyed.borrow_mut().cycles.begin(self.store.runtime().wall());
+        let survey = Rc::clone(self);
+        self.store.runtime().spawn(async move {
+            let passed = survey.pass().await;
+            let passed =
+                passed.inspect_err(|error| tracing::debug!(%error, "usage scan interrupted"));
+            survey.surveyed.borrow_mut().cycles.is_under_way = false;
+            let pause = (survey.pause)();
+            let rest = if passed.is_ok() { pause } else { RETRY };
+            rest_for(survey.store.runtime(), rest, || (survey.pause)() != pause).await;
+            survey.is_busy.set(false);
+        });
+    }
+
+    async fn pass(&self) -> Result<()> {
+        self.unrested.take();
+        let mut found = BTreeMap::new();
+        for bucket in self.store.buckets().await? {
+            self.surveyed.borrow_mut().passed.buckets_begun += 1;
+            match self.walk(&bucket.name).await {
+                Ok(distribution) => found.insert(bucket.name, distribution),
+                Err(Error::NoSuchBucket) => continue,
+                Err(error) => return Err(error),
+            };
+            self.surveyed.borrow_mut().passed.buckets_ended += 1;
+        }
+        let (runtime, mut surveyed) = (self.store.runtime(), self.surveyed.borrow_mut());
+        surveyed.last = Some((runtime.now(), Arc::new(found)));
+        surveyed.cycles.complete(runtime.wall());
+        Ok(())
+    }
+
+    async fn walk(&self, bucket: &str) -> Result<Distribution> {
+        let (mut count, mut after) = (Count::default(), None);
+        loop {
+            let (bucket, prefix) = (bucket.to_owned(), Bytes::new());
+            let list =
+                ListVersions { bucket, prefix, delimiter: None, after, limit: PAGE_VERSIONS };
+            let began = self.store.runtime().now();
+            let page = self.store.list_versions(list).await?;
+            for entry in page.entries {
+                if let ListedVersion::Version { object, name, .. } = entry {
+                    let passed = &mut self.surveyed.borrow_mut().passed;
+                    count.version(object.key, object.size, name != VersionName::Null, passed);
+                }
+            }
+            self.rest(self.store.runtime().now().since(began)).await;
+            after = page.next;
+            if after.is_none() {
+                return Ok(count.finish());
+            }
+        }
+    }
+
+    async fn rest(&self, took: Duration) {
+        let (pages, listed) = self.unrested.take();
+        let listed = listed + took.min(PAGE_TIME_MAX);
+        match pages + 1 {
+            PAGES_AT_ONCE => self.store.runtime().sleep(listed * REST_FACTOR * self.nodes).await,
+            pages => self.unrested.set((pages, listed)),
+        }
+    }
+}
+
+/// Of one bucket, whose versions come in the order of their keys.
+#[derive(Default)]
+struct Count {
+    distribution: Distribution,
+    /// The last key, empty before the first, and what it has so far.
+    key: Bytes,
+    bytes: u64,
+    ids: u64,
+}
+
+impl Count {
+    fn version(&mut self, key: Bytes, bytes: u64, has_id: bool, passed: &mut Passed) {
+        if key != self.key {
+            self.end_key();
+            let common = key.iter().zip(&self.key).take_while(|(one, other)| one == other).count();
+            passed.folders += key[common..].iter().filter(|byte| **byte == b'/').count() as u64;
+            passed.keys += 1;
+            (self.key, self.bytes, self.ids) = (key, 0, 0);
+        }
+        passed.versions += 1;
+        self.bytes += bytes;
+        self.ids += u64::from(has_id);
+    }
+
+    fn end_key(&mut self) {
+        let add = |counts: &mut [u64], ranges: &[Range], value: u64| {
+            for (count, &(_, first, end)) in counts.iter_mut().zip(ranges) {
+                *count += u64::from((first..end).contains(&value));
+            }
+        };
+        if !self.key.is_empty() {
+            add(&mut self.distribution.sizes, &SIZES, self.bytes);
+            add(&mut self.distribution.versions, &VERSIONS, self.ids);
+        }
+    }
+
+    fn finish(mut self) -> Distribution {
+        self.end_key();
+        self.distribution
+    }
+}
+
+/// Name, help, ranges, and the keys in each.
+type Family = (&'static str, &'static str, &'static [Range], fn(&Distribution) -> &[u64]);
+
+const FAMILIES: [Family; 2] = [
+    ("objects_size_distribution", "Objects by total size of their versions.", &SIZES, |one| {
+        &one.sizes
+    }),
+    ("objects_version_distribution", "Objects by number of versions.", &VERSIONS, |one| {
+        &one.versions
+    }),
+];
+
+impl Surveyed {
+    pub(super) fn cluster(&self, server: &str, now: Moment, text: &mut Text) {
+        let Passed { keys, versions, folders, buckets_begun, buckets_ended } = self.passed;
+        for (figure, help, count) in [
+            ("objects_scanned", "Objects scanned by the usage scanner.", keys),
+            ("versions_scanned", "Versions scanned.", versions),
+            ("directories_scanned", "Directories scanned.", folders),
+            ("bucket_scans_started", "Bucket scans started.", buckets_begun),
+            ("bucket_scans_finished", "Bucket scans finished.", buckets_ended),
+        ] {
+            text.single(&format!("minio_node_scanner_{figure}"), help, "counter", server, count);
+        }
+        let Some((ended, found)) = &self.last else { return };
+        age(now.since(*ended), server, text);
+        for (figure, help, ranges, counts) in FAMILIES {
+            let name = format!("minio_cluster_{figure}");
+            text.family(&name, help, "gauge");
+            for (index, (range, ..)) in ranges.iter().enumerate() {
+                let sum: u64 = found.values().map(|one| counts(one)[index]).sum();
+                text.sample(&name, &[("server", &server), ("range", range)], sum);
+            }
+        }
+    }
+
+    pub(super) fn buckets(&self, server: &str, now: Moment, text: &mut Text) {
+        let Some((ended, found)) = &self.last else { return };
+        age(now.since(*ended), server, text);
+        for (figure, help, ranges, counts) in FAMILIES {
+            let name = format!("minio_bucket_{figure}");
+            text.family(&name, help, "gauge");
+            for (bucket, distribution) in &**found {
+                for ((range, ..), count) in ranges.iter().zip(counts(distribution)) {
+                    let labels: [(&str, &dyn Display); 3] =
+                        [("server", &server), ("bucket", bucket), ("range", range)];
+                    text.sample(&name, &labels, count);
+                }
+            }
+        }
+    }
+}
+
+fn age(age: Duration, server: &str, text: &mut Text) {
+    let name = "minio_usage_last_activity_nano_seconds";
+    text.single(name, "Time since the last usage scan ended.", "gauge", server, age.as_nanos());
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::units::DriveIndex;
+    use basalt_store::testing::{DRIVES, TestStore};
+
+    use super::*;
+
+    #[test]
+    fn a_key_counts_once_with_all_its_versions() {
+        let (mut count, mut passed) = (Count::default(), Passed::default());
+        for (key, bytes, has_id) in [
+            ("a/b/one", 1023, false),
+            ("a/b/two", 1000, true),
+            ("a/b/two", 24, true),
+            ("a/c/one", 512 << 20, true),
+        ] {
+            count.version(Bytes::from(key), bytes, has_id, &mut passed);
+        }
+        assert_eq!((passed.keys, passed.versions, passed.folders), (3, 4, 3));
+        let found = count.finish();
+        assert_eq!(found.sizes, [1, 1, 0, 0, 0, 1, 0, 0, 0, 0, 1]);
+        assert_eq!(found.versions, [1, 1, 1, 0, 0, 0, 0]);
+        assert_eq!(Count::default().finish().sizes, [0; SIZES.len()]);
+    }
+
+    #[test]
+    fn a_cycle_is_a_pass_that_came_to_its_end() {
+        let world = TestStore::new(1, 1_700_000_000_000);
+        let survey = Survey::new(world.store.clone(), 1, || Duration::from_secs(60));
+        let ask_and_wait = |seconds| {
+            survey.begin_if_due();
+            let cycles = survey.surveyed().cycles;
+            world.simulation.run_for(Duration::from_secs(seconds));
+            (cycles.count, cycles.is_under_way)
+        };
+        assert_eq!([30, 40, 70].map(ask_and_wait), [(0, true), (1, false), (1, true)]);
+        world.mailbox.off.borrow_mut().extend((0..DRIVES).map(DriveIndex));
+        assert_eq!(ask_and_wait(600), (2, true));
+        world.mailbox.off.borrow_mut().clear();
+        for count in 2..20 {
+            assert_eq!(ask_and_wait(70), (count, true));
+        }
+        let Cycles { ends, began, .. } = survey.surveyed().cycles;
+        assert!(ends.len() == ENDS_MAX && ends.is_sorted_by_key(|end| end.0), "{ends:?}");
+        assert!(began.is_some_and(|began| (ends[14].0..=ends[15].0).contains(&began.0)));
+    }
+}

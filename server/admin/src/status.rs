@@ -1,0 +1,228 @@
+//! Answers the admin calls that report on the cluster, and those that stop or freeze its nodes.
+
+pub mod degraded;
+mod drives;
+pub mod heal_sequence;
+mod healing;
+mod info;
+pub mod pools;
+mod rebalance;
+mod scanner;
+pub(crate) mod storage;
+#[cfg(test)]
+mod tests;
+mod usage;
+pub mod usage_cache;
+
+use std::rc::Rc;
+
+use basalt_cluster::health::Overview;
+use basalt_cluster::shutdown::{Ending, Outcomes, end_all};
+use basalt_engine::seam::{Aside, Clock, Random, Spawn};
+use basalt_engine::units::DeploymentId;
+use basalt_iam::policy::action::Action;
+use basalt_store::store::Store;
+use futures_util::future::{LocalBoxFuture, join};
+use serde_json::json;
+
+use crate::freeze::Frost;
+use crate::metrics::usage_scanner::Cycles;
+use usage_cache::Census;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Question {
+    /// Nodes, drives, sets and pools.
+    Info,
+    /// Drives, and how they are used.
+    StorageInfo,
+    /// What buckets have, and capacity.
+    DataUsageInfo,
+    /// Sets, and the drives that are being filled.
+    Healing,
+    /// A page of the versions that have less than full redundancy.
+    Degraded(degraded::Query),
+    Pools,
+    /// How far keys have moved to pools that were added.
+    Rebalance,
+    /// What drives have of the versions in a bucket.
+    Walk(heal_sequence::Asked),
+    /// What the background is at on these `hosts`, or else on all; `is_last` of several answers that clients read.
+    Scanning {
+        hosts: Vec<String>,
+        is_last: bool,
+    },
+    /// What each set knows of the bucket of this name.
+    ScanningOf(String),
+    /// Has every node restart, or stop; or says only which would.
+    Service {
+        restarts: bool,
+        is_dry: bool,
+    },
+    /// Has requests of S3 wait on every node, or go on; or says only where.
+    Freeze {
+        is_frozen: bool,
+        is_dry: bool,
+    },
+}
+
+impl Question {
+    /// Whoever asks must be allowed one of these.
+    pub fn actions(&self) -> &'static [Action] {
+        match self {
+            Self::Info => &[Action::ServerInfo],
+            Self::StorageInfo => &[Action::StorageInfo],
+            Self::DataUsageInfo => &[Action::DataUsageInfo],
+            Self::Healing | Self::Degraded(_) | Self::Walk(_) => &[Action::Heal],
+            Self::Pools => &[Action::ServerInfo, Action::Decommission],
+            Self::Rebalance => &[Action::Rebalance],
+            Self::Scanning { .. } | Self::ScanningOf(_) => &[Action::ServerInfo],
+            Self::Service { restarts: true, .. } => &[Action::ServiceRestart],
+            Self::Service { restarts: false, .. } => &[Action::ServiceStop],
+            Self::Freeze { .. } => &[Action::ServiceFreeze],
+        }
+    }
+}
+
+/// JSON.
+pub type Answer = LocalBoxFuture<'static, basalt_store::Result<String>>;
+
+/// Asks the survey of this node.
+type AskCycles = Rc<dyn Fn() -> LocalBoxFuture<'static, Cycles>>;
+
+/// Answers on one core.
+#[derive(Clone)]
+pub struct Admin {
+    store: Store,
+    overview: Overview,
+    deployment: DeploymentId,
+    region: Option<String>,
+    ending: Ending,
+    frost: Frost,
+    cycles: AskCycles,
+    census: Census,
+}
+
+impl Admin {
+    pub fn new(
+        store: Store,
+        overview: Overview,
+        deployment: DeploymentId,
+        region: Option<String>,
+        ending: Ending,
+        frost: Frost,
+        cycles: AskCycles,
+    ) -> Self {
+        Self {
+            store,
+            overview,
+            deployment,
+            region,
+            ending,
+            frost,
+            cycles,
+            census: Census::default(),
+        }
+    }
+
+    pub async fn answer(self, question: Question) -> basalt_store::Result<String> {
+        let places = &*self.overview.places;
+        match question {
+            Question::Info => {
+                let nodes = self.overview.nodes.ask(places.all_nodes()).await;
+                // The rest is worth knowing when too few drives answer to say what there is.
+                let (used, region) = join(self.store.used_buckets(), self.region()).await;
+                let about = info::About {
+                    nodes: &nodes,
+                    deployment: self.deployment,
+                    region: region.as_deref(),
+                    used: used.as_deref().map_err(ToString::to_string),
+                };
+                Ok(self.overview.look(|sets| info::message(places, sets, &about)).to_string())
+            }
+            Question::StorageInfo => {
+                Ok(self.overview.look(|sets| storage::message(places, sets)).to_string())
+            }
+            Question::DataUsageInfo => {
+                let known = self.census.take(&self.store).await;
+                Ok(self.overview.look(|sets| usage::message(sets, &known)).to_string())
+            }
+            Question::Healing => {
+                let nodes = self.overview.nodes.ask(places.all_nodes()).await;
+                Ok(self.overview.look(|sets| healing::message(places, sets, &nodes)).to_string())
+            }
+            Question::Degraded(query) => {
+                Ok(degraded::page(&self.store, places, query).await?.to_string())
+            }
+            Question::Pools => {
+                let now = self.store.runtime().wall();
+                Ok(self.overview.look(|sets| pools::message(places, sets, now)).to_string())
+            }
+            Question::Rebalance => {
+                let about = rebalance::About::read(&self.store).await?;
+                Ok(self.overview.look(|sets| about.message(places, sets)).to_string())
+            }
+            Question::Walk(asked) => {
+                let walks = heal_sequence::Walks { store: &self.store, places };
+                Ok(walks.answer(asked).await?.to_string())
+            }
+            Question::Scanning { hosts, is_last } => {
+                let cycles = (self.cycles)().await;
+                let now = self.store.runtime().wall();
+                let message =
+                    |sets: &_| scanner::message(places, (sets, &cycles), &hosts, now, is_last);
+                Ok(self.overview.look(message).to_string())
+            }
+            Question::ScanningOf(bucket) => {
+                self.store.bucket(&bucket).await?;
+                let now = self.store.runtime().wall();
+                Ok(self.overview.look(|sets| scanner::of_bucket(places, sets, now)).to_string())
+            }
+            Question::Service { restarts, is_dry } => {
+                Ok(self.end(restarts, is_dry).await.to_string())
+            }
+            Question::Freeze { is_frozen, is_dry } => {
+                Ok(self.freeze(is_frozen, is_dry).await.to_string())
+            }
+        }
+    }
+}
+
+impl Admin {
+    /// That of the environment, or else the one that is set.
+    async fn region(&self) -> Option<String> {
+        if self.region.is_some() {
+            return self.region.clone();
+        }
+        let stored = basalt_iam::identity::stored_settings::kept(&self.store).await.ok()?;
+        stored.get("site", "region").or(stored.get("region", "name")).map(str::to_owned)
+    }
+
+    async fn end(&self, restarts: bool, is_dry: bool) -> serde_json::Value {
+        let Overview { nodes, places, .. } = &self.overview;
+        let outcomes = end_all((nodes, places), (restarts, is_dry), &self.ending).await;
+        self.told(if restarts { "restart" } else { "stop" }, is_dry, outcomes)
+    }
+
+    async fn freeze(&self, is_frozen: bool, is_dry: bool) -> serde_json::Value {
+        let outcomes = match is_dry {
+            true => Vec::new(),
+            false => self.frost.clone().set_all(is_frozen).await,
+        };
+        self.told(if is_frozen { "freeze" } else { "unfreeze" }, is_dry, outcomes)
+    }
+
+    /// What was done to each node, where that is known already.
+    fn told(&self, action: &str, is_dry: bool, outcomes: Outcomes) -> serde_json::Value {
+        let outcomes = outcomes.into_iter().chain(std::iter::repeat(Ok(())));
+        let results = self.overview.places.nodes.iter().zip(outcomes);
+        let results = results.map(|(node, outcome)| match outcome {
+            Ok(()) => json!({ "host": node.endpoint }),
+            Err(reason) => json!({ "host": node.endpoint, "err": reason }),
+        });
+        let results: Vec<_> = results.collect();
+        json!({ "action": action, "dryRun": is_dry, "results": results })
+    }
+}
+
+/// Answers the admin calls that need the state of the node.
+pub type NodeQueries = Rc<dyn Fn(Question) -> Answer>;

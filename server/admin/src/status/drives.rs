@@ -1,0 +1,87 @@
+//! Drives as the admin API describes them.
+
+use basalt_cluster::health::progress::Progress;
+use basalt_cluster::health::{DriveState, SetState};
+use basalt_cluster::layout::Places;
+use basalt_engine::request::DriveStatus;
+use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_wire::date::iso;
+use serde_json::{Value, json};
+
+pub(crate) fn used_bytes(status: &DriveStatus) -> u64 {
+    status.capacity_bytes.saturating_sub(status.free_bytes)
+}
+
+/// Until the drives have been looked at, none is known to be online.
+pub(crate) fn state(sets: &[SetState], set: SetIndex, position: DriveIndex) -> DriveState {
+    sets.get(usize::from(set.0)).map_or(DriveState::Offline, |set| set.drive_state(position))
+}
+
+/// The drive of a seat. Its device is not looked up: it is told as 0:0.
+pub(crate) fn drive(
+    places: &Places,
+    sets: &[SetState],
+    set: SetIndex,
+    position: DriveIndex,
+) -> Value {
+    let seat = places.seat(set, position);
+    let (pool, set_in_pool) = places.pool_of(set);
+    let state = state(sets, set, position);
+    let mut drive = json!({
+        "endpoint": seat.name,
+        "path": seat.path,
+        // In the words that MinIO's clients know: they tell a healing drive by `healing`.
+        "state": match state {
+            DriveState::Voting | DriveState::Healing => "ok",
+            DriveState::Damaged | DriveState::PartlyDamaged => "corrupt",
+            DriveState::Joining | DriveState::Offline => "offline",
+        },
+        "condition": state.name(),
+        "local": seat.node == places.this,
+        "major": 0,
+        "minor": 0,
+        "used_inodes": 0,
+        "pool_index": pool,
+        "set_index": set_in_pool,
+        "disk_index": position.0,
+    });
+    if let Some(known) = sets.get(usize::from(set.0)) {
+        // Of the drive that the set's map names for the seat.
+        let member = &known.members[usize::from(position.0)];
+        drive["uuid"] = member.drive.to_string().into();
+        if let Some(status) = known.status(position) {
+            drive["healing"] = (state == DriveState::Healing).into();
+            drive["totalspace"] = status.capacity_bytes.into();
+            drive["usedspace"] = used_bytes(status).into();
+            drive["availspace"] = status.free_bytes.into();
+        }
+        let fill = known.works.get(&position).and_then(|work| work.fill);
+        if let Some(fill) = fill.filter(|_| known.status(position).is_some()) {
+            drive["heal_info"] = heal_info(&drive, &fill);
+        }
+    }
+    drive
+}
+
+/// How far the filling of a drive is. Clients tell from it how long it will take.
+fn heal_info(drive: &Value, fill: &Progress) -> Value {
+    json!({
+        "id": drive["uuid"],
+        "endpoint": drive["endpoint"],
+        "path": drive["path"],
+        "pool_index": drive["pool_index"],
+        "set_index": drive["set_index"],
+        "disk_index": drive["disk_index"],
+        "started": iso(fill.since.0),
+        "last_update": iso(fill.until().0),
+        "objects_total_size": fill.all,
+        "bytes_done": fill.done,
+    })
+}
+
+/// Every seat, set by set.
+pub(crate) fn seats(places: &Places) -> impl Iterator<Item = (SetIndex, DriveIndex)> + '_ {
+    places.seats.iter().zip(0..).flat_map(|(seats, set)| {
+        (0..seats.len() as u8).map(move |position| (SetIndex(set), DriveIndex(position)))
+    })
+}

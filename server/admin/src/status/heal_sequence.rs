@@ -1,0 +1,485 @@
+//! `mc admin heal` of a bucket: a walk over its versions that says of each what drives have of it, and has mended what
+//! they lack. Sets repair themselves without it; this is for who wants to know now.
+//!
+//! A client begins a walk and asks for what was found again and again. Each question goes on where the last one
+//! ended: how far the walk is stands in the store, so any core of any node answers, and a walk that nobody asks for
+//! any more does nothing. What was told is not told again.
+
+use std::time::Duration;
+
+use basalt_cluster::layout::Places;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::bucket::SYSTEM_SET;
+use basalt_store::repair::examine::{Care, Drives, Examined, Health};
+use basalt_store::version::VersionName;
+use basalt_store::{Error, ListVersions, ListedVersion, Result, Store, VersionsFrom};
+use basalt_wire::date::iso;
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// Where the walks are kept.
+const WALKS: &str = "walk/";
+/// For so long one question may work before it is answered.
+const AT_ONCE: Duration = Duration::from_secs(2);
+/// Items of an answer, and those that are examined at the same time.
+const ITEMS_MAX: u32 = 500;
+const SIDE_BY_SIDE: usize = 8;
+/// A walk that was begun so long ago is forgotten when the next one begins.
+const KEPT_MS: u64 = 7 * 24 * 3_600_000;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Asked {
+    /// Empty: all buckets.
+    pub bucket: String,
+    pub prefix: String,
+    pub step: Step,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Step {
+    Begin(Options),
+    /// The token that the beginning was answered with.
+    GoOn(String),
+    Stop,
+}
+
+/// What clients may wish; they are told it again.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Options {
+    recursive: bool,
+    dry_run: bool,
+    remove: bool,
+    recreate: bool,
+    /// 2: every byte is read.
+    scan_mode: u8,
+    update_parity: bool,
+    nolock: bool,
+    /// Only keys of this pool, and of the set with this number in its pool; both from 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pool: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    set: Option<usize>,
+}
+
+const EVERY_BYTE: u8 = 2;
+
+impl Options {
+    fn care(&self) -> Care {
+        Care { reads: self.scan_mode == EVERY_BYTE, mends: !self.dry_run }
+    }
+
+    fn take_in(&self, (pool, set): (usize, usize)) -> bool {
+        self.pool.is_none_or(|meant| meant == pool) && self.set.is_none_or(|meant| meant == set)
+    }
+}
+
+/// How far one is.
+#[derive(Serialize, Deserialize)]
+struct Walk {
+    bucket: String,
+    prefix: String,
+    options: Options,
+    began_ms: u64,
+    told: u64,
+    /// The bucket it is in, and the last version there that was told.
+    at: Option<(String, Option<(String, String)>)>,
+}
+
+impl Walk {
+    fn message(&self, summary: &str, detail: &str, items: Vec<Value>) -> Value {
+        json!({
+            "Summary": summary,
+            "Detail": detail,
+            "StartTime": iso(self.began_ms),
+            "Settings": self.options,
+            "Items": items,
+        })
+    }
+}
+
+/// Answers on one core.
+pub(crate) struct Walks<'a> {
+    pub(crate) store: &'a Store,
+    pub(crate) places: &'a Places,
+}
+
+impl Walks<'_> {
+    pub(crate) async fn answer(&self, asked: Asked) -> Result<Value> {
+        let Asked { bucket, prefix, step } = asked;
+        let now_ms = self.store.runtime().wall().0;
+        match step {
+            Step::Begin(options) => {
+                if !bucket.is_empty() {
+                    self.store.bucket(&bucket).await?;
+                }
+                self.forget(|walk| walk.began_ms.saturating_add(KEPT_MS) < now_ms).await?;
+                let walk = Walk { bucket, prefix, options, began_ms: now_ms, told: 0, at: None };
+                let token = format!("{:032x}", self.store.runtime().random_u128());
+                let before = self.store.value_to_change(&format!("{WALKS}{token}")).await?;
+                self.store.change_value(before, Some(encode(&walk))).await?;
+                Ok(begun(&token, now_ms))
+            }
+            Step::GoOn(token) => self.go_on(&token).await,
+            Step::Stop => {
+                let stopped =
+                    self.forget(|walk| (&walk.bucket, &walk.prefix) == (&bucket, &prefix));
+                Ok(begun(stopped.await?.as_deref().unwrap_or("unknown"), now_ms))
+            }
+        }
+    }
+
+    /// Ends walks. Answers the token of one of them.
+    async fn forget(&self, is_meant: impl Fn(&Walk) -> bool) -> Result<Option<String>> {
+        let mut forgotten = None;
+        for (token, value) in self.store.values(WALKS).await? {
+            if decode(&value).is_none_or(|walk| is_meant(&walk)) {
+                let before = self.store.value_to_change(&format!("{WALKS}{token}")).await?;
+                match self.store.change_value(before, None).await {
+                    // It goes on just now, and is at its end soon or met again.
+                    Ok(()) | Err(Error::Conflict) => forgotten = Some(token),
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(forgotten)
+    }
+
+    async fn go_on(&self, token: &str) -> Result<Value> {
+        let before = self.store.value_to_change(&format!("{WALKS}{token}")).await?;
+        let Some(mut walk) = before.bytes.as_ref().and_then(decode) else {
+            let detail = "Nothing is known of it: it has been told to its end, or was stopped.";
+            return Ok(
+                json!({"Summary": "stopped", "Detail": detail, "Settings": {}, "Items": []}),
+            );
+        };
+        let ends = self.store.runtime().now().plus(AT_ONCE);
+        let mut items = Vec::new();
+        let mut is_at_end = false;
+        while items.len() < ITEMS_MAX as usize && self.store.runtime().now() < ends && !is_at_end {
+            is_at_end = !self.step(&mut walk, &mut items).await?;
+        }
+        let told = walk.message(if is_at_end { "finished" } else { "running" }, "", items);
+        let kept = (!is_at_end).then(|| encode(&walk));
+        match self.store.change_value(before, kept).await {
+            Ok(()) => Ok(told),
+            // Somebody else has asked meanwhile, and is told.
+            Err(Error::Conflict) => Ok(walk.message("running", "", Vec::new())),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Looks at what comes next. Answers whether there was anything.
+    async fn step(&self, walk: &mut Walk, items: &mut Vec<Value>) -> Result<bool> {
+        let Some((bucket, after)) = walk.at.clone() else {
+            let Some(first) = self.bucket_after(walk, "").await? else { return Ok(false) };
+            self.enter(walk, first, items).await;
+            return Ok(true);
+        };
+        let listing = match walk.options.recursive || !walk.prefix.is_empty() {
+            true => self.next_versions(walk, &bucket, after).await,
+            false => Ok(basalt_store::VersionListing::default()),
+        };
+        let listing = match listing {
+            // It was removed meanwhile.
+            Err(Error::NoSuchBucket) => basalt_store::VersionListing::default(),
+            listing => listing?,
+        };
+        if listing.entries.is_empty() {
+            let Some(next) = self.bucket_after(walk, &bucket).await? else { return Ok(false) };
+            self.enter(walk, next, items).await;
+            return Ok(true);
+        }
+        let options = &walk.options.clone();
+        let versions = listing.entries.into_iter().filter_map(|entry| match entry {
+            ListedVersion::Version { object, name, is_marker, .. } => {
+                Some((object.key, name, is_marker))
+            }
+            ListedVersion::CommonPrefix(_) => None,
+        });
+        let (store, of) = (self.store, &bucket);
+        let examine = |(key, name, is_marker): (Bytes, VersionName, bool)| async move {
+            let is_meant = options.take_in(self.places.pool_of(store.place(of, &key).set));
+            // A marker has no bytes.
+            let found = match is_marker || !is_meant {
+                true => None,
+                false => Some(store.examine(of, &key, Some(name), options.care()).await),
+            };
+            (key, name, found)
+        };
+        let mut examined = stream::iter(versions.map(examine)).buffered(SIDE_BY_SIDE);
+        while let Some((key, name, found)) = examined.next().await {
+            let key = String::from_utf8_lossy(&key).into_owned();
+            match found {
+                // Somebody removed it meanwhile.
+                None | Some(Err(Error::NoSuchKey | Error::NoSuchVersion)) => {}
+                Some(found) => {
+                    walk.told += 1;
+                    let version = (name != VersionName::Null).then(|| name.to_string());
+                    let named = (&*bucket, &*key, version.unwrap_or_default());
+                    items.push(item(self.places, walk.told, named, found));
+                }
+            }
+            walk.at = Some((bucket.clone(), Some((key, name.to_string()))));
+        }
+        Ok(true)
+    }
+
+    async fn next_versions(
+        &self,
+        walk: &Walk,
+        bucket: &str,
+        after: Option<(String, String)>,
+    ) -> Result<basalt_store::VersionListing> {
+        let after = after.map(|(key, name)| match VersionName::parse(&name) {
+            Some(name) => VersionsFrom::Version(Bytes::from(key), name),
+            None => VersionsFrom::Key(Bytes::from(key)),
+        });
+        let list = ListVersions {
+            bucket: bucket.to_owned(),
+            prefix: Bytes::from(walk.prefix.clone()),
+            delimiter: None,
+            after,
+            limit: ITEMS_MAX / 10,
+        };
+        self.store.list_versions(list).await
+    }
+
+    /// The first bucket behind that name that the walk is about.
+    async fn bucket_after(&self, walk: &Walk, name: &str) -> Result<Option<String>> {
+        let buckets = self.store.buckets().await?.into_iter().map(|bucket| bucket.name);
+        let is_meant = |one: &String| walk.bucket.is_empty() || *one == walk.bucket;
+        Ok(buckets.filter(|one| is_meant(one) && **one > *name).min())
+    }
+
+    /// What is told of a bucket itself: the drives that keep what is known of it.
+    async fn enter(&self, walk: &mut Walk, bucket: String, items: &mut Vec<Value>) {
+        walk.told += 1;
+        let found = self.store.look_around(SYSTEM_SET).await;
+        let drives = drives(self.places, &found);
+        items.push(json!({
+            "resultId": walk.told,
+            "type": "bucket",
+            "bucket": bucket,
+            "object": "",
+            "versionId": "",
+            "detail": "",
+            "diskCount": found.len(),
+            "setCount": self.places.seats.len(),
+            "before": drives,
+            "after": drives,
+            "objectSize": 0,
+        }));
+        walk.at = Some((bucket, None));
+    }
+}
+
+/// As clients read it of one version.
+fn item(
+    places: &Places,
+    number: u64,
+    (bucket, key, version): (&str, &str, String),
+    found: Result<Examined>,
+) -> Value {
+    let (found, detail) = match found {
+        Ok(found) => (Some(found), String::new()),
+        Err(error) => (None, error.to_string()),
+    };
+    let seen = |when: fn(&Examined) -> &Drives| match &found {
+        Some(found) => drives(places, when(found)),
+        None => drives(places, &Drives::new()),
+    };
+    json!({
+        "resultId": number,
+        "type": "object",
+        "bucket": bucket,
+        "object": key,
+        "versionId": version,
+        "detail": detail,
+        "parityBlocks": found.as_ref().map_or(0, |found| found.parity_shards),
+        "dataBlocks": found.as_ref().map_or(0, |found| found.data_shards),
+        "diskCount": found.as_ref().map_or(0, |found| found.before.len()),
+        "setCount": 1,
+        "before": seen(|found| &found.before),
+        "after": seen(|found| &found.after),
+        "objectSize": found.as_ref().map_or(0, |found| found.size),
+    })
+}
+
+fn drives(places: &Places, found: &Drives) -> Value {
+    let told = found.iter().map(|((set, position), health)| {
+        let endpoint = &places.seat(*set, *position).name;
+        json!({"uuid": "", "endpoint": endpoint, "state": state(*health)})
+    });
+    json!({"drives": told.collect::<Vec<_>>()})
+}
+
+fn state(health: Health) -> &'static str {
+    match health {
+        Health::Sound => "ok",
+        Health::Away => "offline",
+        Health::Missing => "missing",
+        Health::Wrong => "corrupt",
+    }
+}
+
+fn begun(token: &str, now_ms: u64) -> Value {
+    json!({"clientToken": token, "clientAddress": "", "startTime": iso(now_ms)})
+}
+
+fn encode(walk: &Walk) -> Bytes {
+    serde_json::to_vec(walk).expect("names are texts").into()
+}
+
+fn decode(bytes: &Bytes) -> Option<Walk> {
+    serde_json::from_slice(bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_cluster::layout::testing::places;
+    use basalt_engine::units::DriveIndex;
+    use basalt_store::testing::TestStore;
+    use basalt_store::{Condition, Exempt, Put, StorageClass, Versioning, Whole};
+
+    use super::*;
+
+    const NOW_MS: i64 = 1_700_000_000_000;
+
+    fn ask(bucket: &str, prefix: &str, step: Step) -> Asked {
+        Asked { bucket: bucket.to_owned(), prefix: prefix.to_owned(), step }
+    }
+
+    /// Everything that a walk tells, and how many answers that took.
+    async fn told_to_end(walks: &Walks<'_>, asked: Asked) -> (Vec<Value>, usize) {
+        let begun = walks.answer(asked.clone()).await.expect("all is well");
+        let token = begun["clientToken"].as_str().expect("a token").to_owned();
+        let (mut items, mut answers) = (Vec::new(), 0);
+        loop {
+            let step = Step::GoOn(token.clone());
+            let told = walks.answer(Asked { step, ..asked.clone() }).await.expect("all is well");
+            items.extend(told["Items"].as_array().expect("items").clone());
+            answers += 1;
+            if told["Summary"] != "running" {
+                assert_eq!(told["Summary"], "finished");
+                return (items, answers);
+            }
+        }
+    }
+
+    #[test]
+    fn each_version_is_told_once_and_mended() {
+        let world = TestStore::new(1, NOW_MS);
+        let (store, off) = (world.store.clone(), world.mailbox.off.clone());
+        world.simulation.block_on(&world.runtime, async move {
+            let places = places(1);
+            let walks = Walks { store: &store, places: &places };
+            for bucket in ["one", "two"] {
+                store.create_bucket(bucket).await.expect("made");
+            }
+            let versioning = (Versioning::Enabled, Exempt::default());
+            store.set_versioning("two", versioning.0, versioning.1).await.expect("set");
+            off.borrow_mut().push(DriveIndex(3));
+            let names = (0..700).map(|number| ("one", format!("a/{number:03}")));
+            for (bucket, key) in names.chain([("two", "k".to_owned()), ("two", "k".to_owned())]) {
+                // Small ones travel with their records, to drives that are there.
+                let body = vec![1; if bucket == "two" { 100_000 } else { 3 }];
+                let put = Put {
+                    bucket: bucket.to_owned(),
+                    key: Bytes::from(key),
+                    size: body.len() as u64,
+                    class: StorageClass::Standard,
+                    metadata: Vec::new(),
+                    tags: Vec::new(),
+                    condition: Condition::None,
+                };
+                store.put(put, &mut Whole::new(body.into())).await.expect("three are enough");
+            }
+            off.borrow_mut().clear();
+            let options = Options { recursive: true, ..Options::default() };
+            let everything = ask("", "", Step::Begin(options.clone()));
+            let (items, answers) = told_to_end(&walks, everything.clone()).await;
+            assert!(answers > 1, "a page is not all of it");
+            let numbers: Vec<_> =
+                items.iter().filter_map(|item| item["resultId"].as_u64()).collect();
+            assert_eq!(numbers, (1..=704).collect::<Vec<_>>(), "two buckets and their versions");
+            let versions = items.iter().filter(|item| item["bucket"] == "two");
+            assert_eq!(versions.filter(|item| item["versionId"] != "").count(), 2);
+            let lacked = |items: &[Value], when: &str| {
+                let drives = items.iter().flat_map(|item| item[when]["drives"].as_array());
+                drives.flatten().filter(|drive| drive["state"] == "missing").count()
+            };
+            assert!(lacked(&items, "before") > 0, "a drive was away");
+            assert_eq!(lacked(&items, "after"), 0);
+            let (again, _) = told_to_end(&walks, everything).await;
+            assert_eq!(lacked(&again, "before"), 0);
+            let (some, _) = told_to_end(&walks, ask("one", "a/69", Step::Begin(options))).await;
+            assert_eq!(some.len(), 11, "the bucket and what begins so");
+            let bucket = Step::Begin(Options::default());
+            assert_eq!(told_to_end(&walks, ask("one", "", bucket)).await.0.len(), 1);
+        });
+    }
+
+    #[test]
+    fn a_walk_keeps_to_the_pool_and_the_set_that_are_named() {
+        let world = TestStore::grown(1);
+        let store = world.store.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            // The keys are on the only set of the first pool, and on the first of the second.
+            let places = places(1);
+            let walks = Walks { store: &store, places: &places };
+            store.create_bucket("one").await.expect("made");
+            let mut keys = [0; 2];
+            for key in (0..120).map(|number| Bytes::from(number.to_string())) {
+                keys[usize::from(store.place("one", &key).set.0)] += 1;
+                let put = Put {
+                    bucket: "one".to_owned(),
+                    key,
+                    size: 1,
+                    class: StorageClass::Standard,
+                    metadata: Vec::new(),
+                    tags: Vec::new(),
+                    condition: Condition::None,
+                };
+                store.put(put, &mut Whole::new(vec![1].into())).await.expect("stored");
+            }
+            for (pool, set, expected) in [
+                (Some(0), None, keys[0]),
+                (Some(1), Some(0), keys[1]),
+                (Some(1), Some(1), 0),
+                (Some(2), None, 0),
+                (None, Some(0), 120),
+            ] {
+                let said = json!({"recursive": true, "pool": pool, "set": set});
+                let begin = Step::Begin(serde_json::from_value(said).expect("options"));
+                let (items, _) = told_to_end(&walks, ask("one", "", begin)).await;
+                assert_eq!(items.len(), 1 + expected, "pool {pool:?}, set {set:?}");
+            }
+        });
+    }
+
+    #[test]
+    fn a_walk_can_be_stopped() {
+        let world = TestStore::new(1, NOW_MS);
+        let store = world.store.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            let places = places(1);
+            let walks = Walks { store: &store, places: &places };
+            store.create_bucket("one").await.expect("made");
+            let begin = Step::Begin(Options::default());
+            let missing = walks.answer(ask("none", "", begin.clone())).await;
+            assert_eq!(missing, Err(Error::NoSuchBucket));
+            let begun = walks.answer(ask("one", "", begin)).await.expect("begun");
+            let stopped = walks.answer(ask("one", "", Step::Stop)).await.expect("stopped");
+            assert_eq!(stopped["clientToken"], begun["clientToken"]);
+            let token = begun["clientToken"].as_str().expect("a token").to_owned();
+            let told = walks.answer(ask("one", "", Step::GoOn(token))).await.expect("an answer");
+            assert_eq!(told["Summary"], "stopped");
+            let none = walks.answer(ask("one", "", Step::Stop)).await.expect("an answer");
+            assert_eq!(none["clientToken"], "unknown");
+        });
+    }
+}

@@ -1,0 +1,45 @@
+//! The message of `mc admin heal` without a bucket: sets with their drives, and which of these are being filled. Nobody
+//! has to begin that.
+
+use basalt_cluster::health::SetState;
+use basalt_cluster::layout::Places;
+use basalt_cluster::peers::nodes::NodeState;
+use serde_json::{Value, json};
+
+use super::drives;
+
+pub(crate) fn message(places: &Places, sets: &[SetState], nodes: &[NodeState]) -> Value {
+    let away = places.all_nodes().zip(nodes).filter(|(_, state)| **state == NodeState::Away);
+    let away: Vec<&str> = away.map(|(node, _)| places.endpoint(node)).collect();
+    let mut healing = Vec::new();
+    let told = sets.iter().map(|set| {
+        let (pool, id) = places.pool_of(set.set);
+        let seats = drives::seats(places).filter(|(of, _)| *of == set.set);
+        let disks: Vec<Value> =
+            seats.map(|(of, position)| drives::drive(places, sets, of, position)).collect();
+        let filled = disks.iter().filter(|disk| disk["healing"] == true);
+        healing.extend(filled.map(|disk| disk["endpoint"].clone()));
+        json!({
+            "id": format!("{pool}-{id}"),
+            "pool_index": pool,
+            "set_index": id,
+            "heal_status": if set.healing() > 0 { "Healing" } else { "" },
+            "heal_priority": "",
+            // What nothing counts.
+            "total_objects": 0,
+            "disks": disks,
+        })
+    });
+    let told: Vec<Value> = told.collect();
+    json!({
+        "offline_nodes": away,
+        "ScannedItemsCount": 0,
+        "HealDisks": healing,
+        "sets": told,
+        "mrf": {},
+        "sc_parity": {
+            "STANDARD": places.parity(0).standard,
+            "REDUCED_REDUNDANCY": places.parity(0).reduced_redundancy,
+        },
+    })
+}

@@ -1,0 +1,135 @@
+//! The message of `mc admin info`: nodes with their drives, sets, pools.
+
+use basalt_cluster::health::{SetState, State};
+use basalt_cluster::layout::Places;
+use basalt_cluster::peers::nodes::NodeState;
+use basalt_engine::request::DriveStatus;
+use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
+use basalt_engine::usage::Usage;
+use basalt_net::node::NodeIndex;
+use basalt_net::wire::message::Description;
+use basalt_store::Bucket;
+use serde_json::{Map, Value, json};
+
+use super::drives;
+use super::usage::total;
+
+/// What is told beside the drives.
+pub(crate) struct About<'a> {
+    pub nodes: &'a [NodeState],
+    pub deployment: DeploymentId,
+    pub region: Option<&'a str>,
+    /// What buckets have, or why nobody says.
+    pub used: Result<&'a [(Bucket, Usage)], String>,
+}
+
+pub(crate) fn message(places: &Places, sets: &[SetState], about: &About<'_>) -> Value {
+    let counted = |figure: fn(&[(Bucket, Usage)]) -> u64| match &about.used {
+        Ok(used) => json!({ "count": figure(used) }),
+        Err(error) => json!({ "count": 0, "error": error }),
+    };
+    let usage = match &about.used {
+        Ok(used) => json!({ "size": total(used).bytes }),
+        Err(error) => json!({ "size": 0, "error": error }),
+    };
+    let servers = places.all_nodes().zip(about.nodes);
+    let servers: Vec<Value> =
+        servers.map(|(node, state)| server(places, sets, node, state)).collect();
+    json!({
+        "mode": "online",
+        "region": about.region.unwrap_or_default(),
+        "deploymentID": about.deployment.to_string(),
+        "buckets": counted(|used| used.len() as u64),
+        "objects": counted(|used| total(used).objects),
+        "versions": counted(|used| total(used).versions + total(used).markers),
+        "deletemarkers": counted(|used| total(used).markers),
+        "usage": usage,
+        "backend": backend(places, sets),
+        "servers": servers,
+        "pools": pools(places, sets),
+    })
+}
+
+fn server(places: &Places, sets: &[SetState], node: NodeIndex, state: &NodeState) -> Value {
+    let is_its =
+        |(set, position): &(SetIndex, DriveIndex)| places.seat(*set, *position).node == node;
+    let seats: Vec<(SetIndex, DriveIndex)> = drives::seats(places).filter(is_its).collect();
+    let own = seats.iter().map(|(set, position)| drives::drive(places, sets, *set, *position));
+    // They are counted from 1.
+    let mut pools: Vec<usize> = seats.iter().map(|(set, _)| places.pool_of(*set).0 + 1).collect();
+    pools.dedup();
+    let mut server = json!({
+        "state": match state {
+            NodeState::Serving(_) => "online",
+            NodeState::Starting => "initializing",
+            NodeState::Away => "offline",
+        },
+        "endpoint": places.endpoint(node),
+        "scheme": places.nodes[usize::from(node.0)].scheme,
+        "drives": own.collect::<Vec<Value>>(),
+        "poolNumbers": pools,
+    });
+    if let [only] = pools[..] {
+        server["poolNumber"] = only.into();
+    }
+    if let NodeState::Serving(description) = state {
+        server["uptime"] = description.up_seconds.into();
+        server["version"] = description.version.as_str().into();
+        // Clients want one, and a release is told by its version.
+        server["commitID"] = description.version.as_str().into();
+        server["network"] = network(places, node, description);
+    }
+    server
+}
+
+/// How a node sees all of them, itself included.
+fn network(places: &Places, seen_from: NodeIndex, description: &Description) -> Value {
+    let state = |node: NodeIndex| match node == seen_from || description.connected.contains(&node) {
+        true => "online",
+        false => "offline",
+    };
+    let nodes = places.all_nodes();
+    nodes.map(|node| (places.endpoint(node).to_owned(), Value::from(state(node)))).collect()
+}
+
+fn backend(places: &Places, sets: &[SetState]) -> Value {
+    let online: usize = sets.iter().map(SetState::online).sum();
+    json!({
+        "backendType": "Erasure",
+        "onlineDisks": online,
+        "offlineDisks": places.count(None) - online,
+        // Clients know one: that of the first pool.
+        "standardSCParity": places.parity(0).standard,
+        "rrSCParity": places.parity(0).reduced_redundancy,
+        "totalSets": places.pools.iter().map(|pool| pool.sets).collect::<Vec<usize>>(),
+        "totalDrivesPerSet": places.pools.iter().map(|pool| pool.drives).collect::<Vec<usize>>(),
+    })
+}
+
+/// By pool, then by set, numbers as text.
+fn pools(places: &Places, sets: &[SetState]) -> Value {
+    let set = |number: usize, id: usize| {
+        let known = sets.get(number);
+        let sum = |figure: fn(&DriveStatus) -> u64| -> u64 {
+            known.map_or(0, |set| set.drives.iter().map(|(_, drive)| figure(drive)).sum())
+        };
+        json!({
+            "id": id,
+            "state": known.map_or(State::Unavailable, SetState::state).name(),
+            // Bytes of the drives that answer.
+            "rawUsage": sum(drives::used_bytes),
+            "rawCapacity": sum(|drive| drive.capacity_bytes),
+            "healDisks": known.map_or(0, SetState::healing),
+            // What nothing counts by set.
+            "usage": 0,
+            "objectsCount": 0,
+            "versionsCount": 0,
+            "deleteMarkersCount": 0,
+        })
+    };
+    let pools = places.pools.iter().enumerate().map(|(index, pool)| {
+        let sets = (0..pool.sets).map(|id| (id.to_string(), set(pool.first_set + id, id)));
+        (index.to_string(), Value::Object(sets.collect::<Map<String, Value>>()))
+    });
+    Value::Object(pools.collect())
+}

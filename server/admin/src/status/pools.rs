@@ -1,0 +1,67 @@
+//! The message of `mc admin decommission status`: which pools there are. None is ever emptied to be taken away.
+
+use basalt_cluster::health::SetState;
+use basalt_cluster::layout::Places;
+use basalt_engine::request::DriveStatus;
+use basalt_engine::seam::WallMs;
+use basalt_wire::admin::call::Parameters;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::date::iso;
+use serde_json::{Value, json};
+
+use super::usage::NEVER;
+
+pub(crate) fn message(places: &Places, sets: &[SetState], now: WallMs) -> Value {
+    let pools = places.arguments.iter().enumerate().map(|(id, argument)| {
+        let sum = |figure| for_objects(places, sets, id, figure);
+        json!({
+            "id": id,
+            "cmdline": argument,
+            "lastUpdate": iso(now.0),
+            "decommissionInfo": {
+                "startTime": NEVER,
+                "startSize": 0,
+                // Clients call what is free the current size.
+                "totalSize": sum(|drive| drive.capacity_bytes),
+                "currentSize": sum(|drive| drive.free_bytes),
+                "complete": false,
+                "failed": false,
+                "canceled": false,
+                "objectsDecommissioned": 0,
+                "objectsDecommissionedFailed": 0,
+                "bytesDecommissioned": 0,
+                "bytesDecommissionedFailed": 0,
+            },
+        })
+    });
+    pools.collect()
+}
+
+/// The sum of a figure over the drives of a pool that answer, less the share of parity.
+pub(crate) fn for_objects(
+    places: &Places,
+    sets: &[SetState],
+    pool: usize,
+    figure: fn(&DriveStatus) -> u64,
+) -> u64 {
+    let pool = &places.pools[pool];
+    let parity = u64::from(places.parity(pool.first_set).standard);
+    let drives = sets.iter().skip(pool.first_set).take(pool.sets).flat_map(|set| &set.drives);
+    let sum: u64 = drives.map(|(_, drive)| figure(drive)).sum();
+    sum / pool.drives as u64 * (pool.drives as u64 - parity)
+}
+
+/// Of the message about `all` pools, the one that is named: by its argument of the command line, or by its number.
+pub fn named(all: &str, parameters: &Parameters) -> Result<String, Refusal> {
+    let all: Vec<Value> = serde_json::from_str(all).expect("it was written here");
+    let name = parameters.one("pool");
+    let found = match parameters.one("by-id") {
+        "true" => name.parse().ok().and_then(|id: usize| all.get(id)),
+        _ => all.iter().find(|pool| pool["cmdline"] == name),
+    };
+    found.map(Value::to_string).ok_or_else(|| {
+        let there: Vec<&str> = all.iter().filter_map(|pool| pool["cmdline"].as_str()).collect();
+        let what = format!("there is no pool '{name}'; name one of {}", there.join(", "));
+        Refusal::because(Reason::InvalidArgument, what)
+    })
+}

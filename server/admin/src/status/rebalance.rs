@@ -1,0 +1,108 @@
+//! The message of `mc admin rebalance status`: what each pool has given away since the last one was added.
+//!
+//! A pool is told as completed only when no move is left or due, and each of its sets has found under the present
+//! assignment that it holds nothing of others any more.
+
+use std::rc::Rc;
+
+use basalt_cluster::health::SetState;
+use basalt_cluster::layout::Places;
+use basalt_cluster::workers::rebalance::moved::Moved;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::placement::assignment::Assignment;
+use basalt_store::{Result, Store};
+use futures_util::future::try_join_all;
+use serde_json::{Value, json};
+
+use super::drives::used_bytes;
+use super::pools::for_objects;
+use super::usage::NEVER;
+
+const NANOS_PER_MS: u64 = 1_000_000;
+
+pub(crate) struct About {
+    assignment: Rc<Assignment>,
+    /// By set.
+    moved: Vec<Moved>,
+    now_ms: u64,
+}
+
+impl About {
+    pub(crate) async fn read(store: &Store) -> Result<Self> {
+        let moved = try_join_all(store.sets().map(|set| Moved::read(store, set))).await?;
+        let assignment = store.present_assignment().await?;
+        Ok(Self { assignment, moved, now_ms: store.runtime().wall().0 })
+    }
+
+    pub(crate) fn message(&self, places: &Places, sets: &[SetState]) -> Value {
+        let pools = places.pools.iter().enumerate().map(|(id, pool)| {
+            let is_newest = id + 1 == places.pools.len();
+            let mut told = match is_newest {
+                true => json!({ "status": "None" }),
+                false => self.of_sources(&self.moved[pool.first_set..][..pool.sets]),
+            };
+            let all = for_objects(places, sets, id, |drive| drive.capacity_bytes).max(1);
+            told["id"] = id.into();
+            told["used"] = (for_objects(places, sets, id, used_bytes) as f64 / all as f64).into();
+            told
+        });
+        let pools: Vec<Value> = pools.collect();
+        json!({ "ID": format!("to-pool-{}", pools.len() - 1), "pools": pools, "stoppedAt": NEVER })
+    }
+
+    fn of_sources(&self, sets: &[Moved]) -> Value {
+        let assignment = &self.assignment;
+        let is_completed = assignment.sets() == self.moved.len()
+            && assignment.moves().is_empty()
+            && assignment.begun().is_none()
+            && sets.iter().all(|set| set.at_rest == Some(assignment.number));
+        let each = |figure: fn(&Moved) -> u64| sets.iter().map(figure);
+        let began_ms = each(|set| set.began_ms).min().unwrap_or(self.now_ms);
+        let ended_ms = each(|set| set.ended_ms).max().filter(|_| is_completed);
+        let left_ms = each(|set| set.left_ms).max().unwrap_or(0);
+        let keys: u64 = each(|set| set.keys + set.keys_of_open_move).sum();
+        json!({
+            "status": if is_completed { "Completed" } else { "Started" },
+            "progress": {
+                "objects": keys,
+                "versions": keys,
+                "bytes": each(|set| set.bytes).sum::<u64>(),
+                "elapsed": ended_ms.unwrap_or(self.now_ms).saturating_sub(began_ms) * NANOS_PER_MS,
+                // Clients read it with a sign.
+                "eta": left_ms.saturating_mul(NANOS_PER_MS).min(i64::MAX as u64),
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_cluster::layout::testing::places;
+
+    use super::*;
+
+    #[test]
+    fn a_pool_has_completed_when_its_keys_and_their_payload_have_moved() {
+        let told = |assignment: &Assignment, at_rest| {
+            let moved = Moved { at_rest: Some(at_rest), ended_ms: 5, ..Moved::default() };
+            let about =
+                About { assignment: Rc::new(assignment.clone()), moved: vec![moved; 3], now_ms: 9 };
+            let pools = &about.message(&places(2), &[])["pools"];
+            assert_eq!(pools[1]["status"], "None");
+            json!([pools[0]["status"], pools[0]["progress"]["elapsed"]])
+        };
+        let started = json!(["Started", 9_000_000]);
+        let mut assignment = Assignment::founded(1);
+        assert_eq!(told(&assignment, 0), started, "the new sets have not entered");
+        assignment = assignment.entered(&[1, 1, 1]);
+        while let Some(begun) = assignment.begun() {
+            assert_eq!(told(&assignment, assignment.number), started, "a move is due");
+            assert_eq!(told(&begun, begun.number), started, "keys move");
+            let to = begun.moves()[0].to;
+            assignment = begun.opened(to).ended(to);
+        }
+        assert_eq!(told(&assignment, assignment.number - 1), started, "payload follows");
+        assert_eq!(told(&assignment, assignment.number), json!(["Completed", 5_000_000]));
+    }
+}

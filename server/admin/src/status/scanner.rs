@@ -1,0 +1,70 @@
+//! What the background is at, as `mc admin scanner status` reads it: the passes of the survey, and the drives that are
+//! being verified.
+
+use basalt_cluster::health::SetState;
+use basalt_cluster::layout::Places;
+use basalt_engine::seam::WallMs;
+use basalt_wire::date::precise;
+use serde_json::{Value, json};
+
+use crate::metrics::usage_scanner::Cycles;
+
+/// What clients take for no time at all.
+const NEVER: &str = "0001-01-01T00:00:00Z";
+
+/// One message of several, about the nodes that are `named`, or else all. Clients stop reading after the one that
+/// `is_last`. The cycles are this node's: it knows no others.
+pub(crate) fn message(
+    places: &Places,
+    (sets, cycles): (&[SetState], &Cycles),
+    named: &[String],
+    now: WallMs,
+    is_last: bool,
+) -> Value {
+    let is_meant = |node| named.is_empty() || named.iter().any(|one| one == places.endpoint(node));
+    let hosts = places.all_nodes().filter(|node| is_meant(*node));
+    let hosts: Vec<&str> = hosts.map(|node| places.endpoint(node)).collect();
+    if hosts.is_empty() {
+        return json!({ "hosts": null, "aggregated": {}, "final": is_last });
+    }
+    let works = sets.iter().flat_map(|set| {
+        set.works.iter().map(|(position, work)| (places.seat(set.set, *position), work.scrub))
+    });
+    let active = works.filter(|(seat, scrub)| is_meant(seat.node) && scrub.done < scrub.all);
+    let active =
+        active.map(|(seat, scrub)| format!("{}: {} % verified", seat.name, scrub.percent()));
+    let cycles = if is_meant(places.this) { cycles } else { &Cycles::default() };
+    let ends: Vec<String> = cycles.ends.iter().map(|end| precise(end.0)).collect();
+    json!({
+        "hosts": hosts,
+        "aggregated": {
+            "scanner": {
+                "collected": precise(now.0),
+                "current_cycle": if cycles.is_under_way { cycles.count + 1 } else { 0 },
+                "current_started": cycles.began.map_or(NEVER.to_owned(), |began| precise(began.0)),
+                "cycle_complete_times": (!ends.is_empty()).then_some(ends),
+                "ongoing_buckets": u8::from(cycles.is_under_way),
+                "last_minute": {},
+                "active": active.collect::<Vec<String>>(),
+            },
+        },
+        "final": is_last,
+    })
+}
+
+/// The same for every bucket: drives count what it has while it changes, and are verified whole.
+pub(crate) fn of_bucket(places: &Places, sets: &[SetState], now: WallMs) -> Value {
+    let told = sets.iter().map(|set| {
+        let (pool, id) = places.pool_of(set.set);
+        json!({
+            "Pool": pool,
+            "Set": id,
+            "Cycle": 0,
+            "Ongoing": set.works.iter().any(|(_, work)| work.scrub.done < work.scrub.all),
+            "LastUpdate": if set.voting() > 0 { precise(now.0) } else { NEVER.to_owned() },
+            "LastStarted": NEVER,
+            "Completed": null,
+        })
+    });
+    told.collect()
+}

@@ -1,0 +1,52 @@
+//! How much there is: the message of `datausageinfo`, and what other messages say of it.
+
+use basalt_cluster::health::SetState;
+use basalt_engine::request::DriveStatus;
+use basalt_engine::usage::Usage;
+use basalt_store::Bucket;
+use basalt_wire::date::iso;
+use serde_json::{Map, Value, json};
+
+use super::drives;
+use super::usage_cache::Known;
+
+/// What clients take for "never".
+pub(crate) const NEVER: &str = "0001-01-01T00:00:00Z";
+
+pub(crate) fn message(sets: &[SetState], known: &Known) -> Value {
+    let Known { used, counted_at, hindrance } = known;
+    let sum = |figure: fn(&DriveStatus) -> u64| -> u64 {
+        sets.iter().flat_map(|set| &set.drives).map(|(_, drive)| figure(drive)).sum()
+    };
+    let all = total(used);
+    let buckets = used.iter().map(|(bucket, usage)| {
+        let told = json!({
+            "size": usage.bytes,
+            "objectsCount": usage.objects,
+            "versionsCount": usage.versions + usage.markers,
+            "deleteMarkersCount": usage.markers,
+        });
+        (bucket.name.clone(), told)
+    });
+    let sizes = used.iter().map(|(bucket, usage)| (bucket.name.clone(), usage.bytes.into()));
+    json!({
+        "lastUpdate": counted_at.map_or_else(|| NEVER.to_owned(), |at| iso(at.0)),
+        "error": hindrance.as_ref().map(ToString::to_string),
+        "objectsCount": all.objects,
+        "versionsCount": all.versions + all.markers,
+        "deleteMarkersCount": all.markers,
+        "objectsTotalSize": all.bytes,
+        "bucketsCount": used.len(),
+        "bucketsUsageInfo": buckets.collect::<Map<String, Value>>(),
+        // As older clients read it.
+        "bucketsSizes": sizes.collect::<Map<String, Value>>(),
+        // Bytes of the drives that answer.
+        "capacity": sum(|drive| drive.capacity_bytes),
+        "freeCapacity": sum(|drive| drive.free_bytes),
+        "usedCapacity": sum(drives::used_bytes),
+    })
+}
+
+pub(crate) fn total(used: &[(Bucket, Usage)]) -> Usage {
+    used.iter().fold(Usage::default(), |sum, (_, usage)| sum.plus(*usage))
+}

@@ -1,0 +1,67 @@
+//! What buckets have, for those who must be answered while a set is away: the others are counted as they are, and that one
+//! as it was counted last, or not at all.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn, WallMs};
+use basalt_engine::units::Incarnation;
+use basalt_engine::usage::Usage;
+use basalt_net::mailbox::Mailbox;
+use basalt_store::{Bucket, Error, Result, Store};
+use futures_util::future::{join, join_all};
+
+type Usages = BTreeMap<Incarnation, Usage>;
+
+pub struct Known {
+    pub used: Vec<(Bucket, Usage)>,
+    /// Of the oldest count in the figures. `None`: there is none, and they are zero.
+    pub counted_at: Option<WallMs>,
+    /// Why the figures are not whole, or not those of the moment.
+    pub hindrance: Option<Error>,
+}
+
+/// The last count of each set, on one core. Clones share it.
+#[derive(Clone, Default)]
+pub struct Census(Rc<RefCell<Last>>);
+
+#[derive(Default)]
+struct Last {
+    buckets: Vec<Bucket>,
+    sets: BTreeMap<usize, (WallMs, Usages)>,
+}
+
+impl Census {
+    pub async fn take(&self, store: &Store) -> Known {
+        let sets = join_all(store.sets().map(|set| store.usage_of_set(set)));
+        let (buckets, sets) = join(store.buckets(), sets).await;
+        self.sum(buckets, sets, store.runtime().wall())
+    }
+
+    pub fn sum(
+        &self,
+        buckets: Result<Vec<Bucket>>,
+        sets: Vec<Result<Usages>>,
+        now: WallMs,
+    ) -> Known {
+        let (mut last, mut hindrance) = (self.0.borrow_mut(), None);
+        match buckets {
+            Ok(buckets) => last.buckets = buckets,
+            Err(error) => hindrance = Some(error),
+        }
+        for (set, told) in sets.into_iter().enumerate() {
+            match told {
+                Ok(usages) => drop(last.sets.insert(set, (now, usages))),
+                Err(error) => hindrance = Some(error),
+            }
+        }
+        let used = |bucket: &Bucket| {
+            let parts =
+                last.sets.values().filter_map(|(_, usages)| usages.get(&bucket.incarnation));
+            (bucket.clone(), parts.fold(Usage::default(), |sum, part| sum.plus(*part)))
+        };
+        let counted_at = last.sets.values().map(|(at, _)| at.0).min().map(WallMs);
+        Known { used: last.buckets.iter().map(used).collect(), counted_at, hindrance }
+    }
+}

@@ -1,0 +1,310 @@
+use std::time::Duration;
+
+use basalt_admin::status::usage_cache::{Census, Known};
+use basalt_fixture::admin::{ROOT, Signer, ask, put_sealed, put_text, send, text};
+use basalt_fixture::world::{Response, World, world};
+use basalt_s3::testing::{ALICE, CAROL, TestRequest};
+use basalt_store::testing::settle_all;
+use basalt_store::wrapping::WrappingKeys;
+use serde_json::{Value, json};
+
+/// Of no body.
+const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+fn get(path: &str, region: &str) -> TestRequest {
+    let mut request = TestRequest::new("GET", path, EMPTY);
+    request.scope.region = region.to_owned();
+    request
+}
+
+fn refusal(response: &Response) -> (u16, String) {
+    assert_eq!(response.header("content-type"), "application/json");
+    let told: Value = serde_json::from_str(response.text()).expect("JSON");
+    assert_eq!(told["RequestId"], response.header("x-amz-request-id"));
+    assert!(told["Message"].as_str().is_some_and(|text| !text.is_empty()), "{told}");
+    (response.status, told["Code"].as_str().expect("a code").to_owned())
+}
+
+#[test]
+fn root_is_told_whatever_region_it_signs_for() {
+    for (world, region) in [
+        (world(), ""),
+        (world(), "us-east-1"),
+        (World::with(1, Some("eu-west-1"), false), ""),
+        (World::with(1, Some("eu-west-1"), false), "us-east-1"),
+    ] {
+        let told = world.send(&get("/minio/admin/v3/info", region).sign(), b"");
+        assert!(told.status == 200 && told.text().starts_with(r#"{"of":"Info""#), "{region}");
+        assert_eq!(told.header("content-type"), "application/json");
+    }
+    let world = World::with(1, Some("eu-west-1"), false);
+    let objects = world.send(&get("/bucket/key", "").sign(), b"");
+    assert_eq!(objects.element("Code"), "AuthorizationHeaderMalformed", "S3 wants its own");
+}
+
+#[test]
+fn nobody_else_is_told() {
+    let world = world();
+    let denied = (403, "AccessDenied".to_owned());
+    for path in
+        ["/minio/admin/v3/info", "/minio/admin/v3/service", "/minio/admin/v3/degraded-objects"]
+    {
+        for user in [ALICE, CAROL] {
+            let request = get(path, "").by(user).sign();
+            assert_eq!(refusal(&world.send(&request, b"")), denied, "{user:?} {path}");
+        }
+        let unsigned = get(path, "").without("x-amz-date").without("x-amz-content-sha256");
+        assert_eq!(refusal(&world.send(&unsigned, b"")), denied, "{path}");
+        let wrong = get(path, "").by((basalt_s3::testing::ACCESS, "another-secret")).sign();
+        let code = (403, "SignatureDoesNotMatch".to_owned());
+        assert_eq!(refusal(&world.send(&wrong, b"")), code, "{path}");
+    }
+    for path in ["/minio/admin/v3/info", "/minio/kms/v1/key/status"] {
+        let presigned = TestRequest::new("GET", path, "UNSIGNED-PAYLOAD");
+        let refused = refusal(&world.send(&presigned.presign("60"), b""));
+        assert_eq!(refused, denied, "a link is not enough");
+    }
+}
+
+#[test]
+fn what_is_not_there_says_so() {
+    let world = world();
+    for (method, path) in
+        [("GET", "/minio/admin/v3/inspect-data"), ("POST", "/minio/admin/v3/info")]
+    {
+        let mut request = get(path, "");
+        request.method = method;
+        let response = world.send(&request.sign(), b"");
+        assert_eq!(refusal(&response), (501, "NotImplemented".to_owned()));
+        assert!(response.text().contains(path), "{}", response.text());
+    }
+    // Signed or not: a client has to learn which version to speak.
+    let newer = world.ask_unsigned("GET", "/minio/admin/v4/info", &[], b"");
+    assert_eq!(refusal(&newer), (426, "XMinioAdminVersionMismatch".to_owned()));
+}
+
+#[test]
+fn below_a_domain_the_path_is_a_key() {
+    for path in ["/minio/admin/v3/info", "/minio/kms/v1/version"] {
+        let request = get(path, "us-east-1").with("host", "bucket.s3.test");
+        let response = world().send(&request.sign(), b"");
+        assert_eq!((response.status, response.element("Code")), (404, "NoSuchKey"), "{path}");
+    }
+}
+
+#[test]
+fn requests_wait_while_the_server_is_frozen() {
+    let world = world();
+    world.freeze(true);
+    world.freeze(true);
+    let waiting = world.begin("GET", "/bucket?location", &[], b"");
+    world.simulation.run_for(Duration::from_secs(600));
+    assert!(waiting.peek(<[u8]>::is_empty));
+    assert_eq!(world.ask("GET", "/minio/admin/v3/info", &[], b"").status, 200);
+    assert_eq!(world.ask_unsigned("GET", "/minio/health/live", &[], b"").status, 200);
+    world.freeze(false);
+    assert_eq!(world.end(waiting).status, 200);
+    assert_eq!(world.ask("GET", "/bucket?location", &[], b"").status, 200);
+}
+
+#[test]
+fn nodes_are_ended_and_frozen_by_an_action() {
+    let world = world();
+    let asked = |action: &str| {
+        let target = format!("/minio/admin/v3/service?action={action}&dry-run=false&type=2");
+        let told = world.ask("POST", &target, &[], b"");
+        (told.status, told.text().to_owned())
+    };
+    for (action, question) in [
+        ("restart", "Service { restarts: true, is_dry: false }"),
+        ("freeze", "Freeze { is_frozen: true, is_dry: false }"),
+        ("unfreeze", "Freeze { is_frozen: false, is_dry: false }"),
+    ] {
+        assert_eq!(asked(action), (200, format!("{{\"of\":\"{question}\"}}")));
+    }
+    assert_eq!(asked("melt").0, 501);
+}
+
+const ANN: Signer = ("ann", "secret-of-ann");
+
+/// Of an operator who has a master key, with a user whom nothing is allowed.
+fn with_master_key() -> World {
+    let wrapping = WrappingKeys::new([7; 32], Vec::new()).named("my-key");
+    let world = World::set_up(1, false, |settings| settings.wrapping = wrapping);
+    let user = json!({"secretKey": ANN.1, "status": "enabled"});
+    put_sealed(&world, ROOT, ("PUT", "add-user?accessKey=ann"), &user).is_done();
+    world
+}
+
+/// Answers and texts as MinIO gives them, which `mc` prints.
+#[test]
+fn a_master_key_is_told_of_and_no_other_is_made() {
+    let world = with_master_key();
+    let told = |method, path: &str| {
+        let told = ask(&world, ROOT, method, &format!("/minio/kms/v1/{path}"));
+        (told.status, told.document)
+    };
+    let key = json!([{"name": "my-key", "createdAt": "0001-01-01T00:00:00Z", "createdBy": ""}]);
+    let missing = "key with given key ID does not exist";
+    for (path, expected) in [
+        ("version", json!({"version": "v1"})),
+        ("key/status", json!({"key-id": "my-key"})),
+        ("key/status?key-id=", json!({"key-id": "my-key"})),
+        ("key/status?key-id=my-key", json!({"key-id": "my-key"})),
+        ("key/status?key-id=other", json!({"key-id": "other", "encryption-error": missing})),
+        ("key/list?pattern=%2A", key.clone()),
+        ("key/list?pattern=my", key),
+        ("key/list?pattern=other", json!([])),
+    ] {
+        assert_eq!(told("GET", path), (200, expected), "{path}");
+    }
+    assert_eq!(told("GET", "status").1["default-key-id"], "my-key");
+    let (status, metrics) = told("GET", "metrics");
+    assert_eq!((status, &metrics["kms_req_error"]), (200, &json!(0)));
+    assert_eq!(metrics["kms_resp_time"]["10000000000"], 0);
+    for (method, path, why) in [
+        ("POST", "key/create?key-id=my-key", "(key with given key ID already exits)"),
+        ("POST", "key/create?key-id=other", "(requested functionality is not supported)"),
+        ("GET", "apis", "(requested functionality is not supported)"),
+    ] {
+        let (status, document) = told(method, path);
+        assert_eq!((status, &document["Code"]), (500, &"InternalError".into()), "{path}");
+        assert!(document["Message"].as_str().is_some_and(|text| text.ends_with(why)), "{document}");
+    }
+    assert_eq!(told("DELETE", "key/delete?key-id=my-key").0, 501);
+    // Older clients ask in another place.
+    let older = ask(&world, ROOT, "GET", "kms/key/status?key-id=my-key");
+    assert_eq!((older.status, older.document), (200, json!({"key-id": "my-key"})));
+}
+
+#[test]
+fn where_there_is_no_master_key_only_who_may_know_is_told_so() {
+    let world = world();
+    for path in ["status", "version", "metrics", "key/status", "key/list?pattern=%2A"] {
+        let path = format!("/minio/kms/v1/{path}");
+        ask(&world, ROOT, "GET", &path).is(501, "NotImplemented");
+        ask(&world, ALICE, "GET", &path).is(403, "AccessDenied");
+    }
+}
+
+#[test]
+fn policies_name_master_keys() {
+    let world = with_master_key();
+    let allow = |statements: &Value| {
+        let policy = json!({"Version": "2012-10-17", "Statement": statements});
+        let call = ("PUT", "add-canned-policy?name=keys");
+        send(&world, ROOT, call, policy.to_string().as_bytes()).is_done();
+    };
+    let ask = |path: &str| {
+        let method = if path.contains("create") { "POST" } else { "GET" };
+        let path = match path.strip_prefix("kms/") {
+            Some(_) => path.to_owned(),
+            None => format!("/minio/kms/v1/{path}"),
+        };
+        let told = ask(&world, ANN, method, &path);
+        (told.status, told.document)
+    };
+    let every = [
+        "status",
+        "version",
+        "key/status",
+        "key/status?key-id=other",
+        "key/list?pattern=%2A",
+        "key/create?key-id=other",
+        "kms/key/status",
+        "nothing",
+    ];
+    for path in every {
+        assert_eq!(ask(path).0, 403, "{path}");
+    }
+    allow(&json!([]));
+    let attached = json!({"policies": ["keys"], "user": "ann"});
+    put_sealed(&world, ROOT, ("POST", "idp/builtin/policy/attach"), &attached).is_done();
+    // A statement, and the status of each of the above.
+    for (statement, expected) in [
+        (json!({"Action": "kms:*"}), [200, 200, 200, 200, 200, 500, 403, 403]),
+        (
+            json!({"Action": "kms:*", "Resource": "arn:minio:kms:::my-*"}),
+            [200, 200, 200, 403, 200, 403, 403, 403],
+        ),
+        (
+            json!({"Action": "kms:*", "Resource": "arn:minio:kms:::other"}),
+            [200, 200, 403, 200, 200, 500, 403, 403],
+        ),
+        (json!({"Action": "kms:KeyStatus"}), [403, 403, 200, 200, 403, 403, 403, 403]),
+        (json!({"Action": "admin:KMSKeyStatus"}), [403, 403, 403, 403, 403, 403, 200, 403]),
+        (json!({"Action": "s3:*", "Resource": "*"}), [403; 8]),
+    ] {
+        let mut statement = statement;
+        statement["Effect"] = "Allow".into();
+        allow(&json!([statement]));
+        assert_eq!(every.map(|path| ask(path).0), expected, "{statement}");
+    }
+    // A list has what somebody may see.
+    let others = json!({"Effect": "Allow", "Action": "kms:*", "Resource": "arn:minio:kms:::other"});
+    allow(&json!([others]));
+    assert_eq!(ask("key/list?pattern=%2A").1, json!([]));
+    // As with MinIO, a denial that names keys denies it for all of them.
+    let denial =
+        json!({"Effect": "Deny", "Action": "kms:ListKeys", "Resource": "arn:minio:kms:::x"});
+    allow(&json!([{"Effect": "Allow", "Action": "kms:*"}, denial]));
+    assert_eq!(ask("key/list?pattern=%2A").0, 403);
+    assert_eq!(ask("key/status").0, 200);
+}
+
+/// An access key of root's that is bound goes by its bounds, here too.
+#[test]
+fn bounds_hold_for_master_keys() {
+    let world = with_master_key();
+    let policy = json!({"Version": "2012-10-17", "Statement":
+        {"Effect": "Allow", "Action": "kms:KeyStatus", "Resource": "arn:minio:kms:::other"}});
+    let bound = ("bound-key", "secret-of-the-key");
+    let wanted = json!({"accessKey": bound.0, "secretKey": bound.1, "policy": policy});
+    put_sealed(&world, ROOT, ("PUT", "add-service-account"), &wanted).is_done();
+    let status = |path: &str| ask(&world, bound, "GET", &format!("/minio/kms/v1/{path}")).status;
+    assert_eq!(["key/status?key-id=other", "key/status", "version"].map(status), [200, 403, 403]);
+    assert_eq!(status("key/status?key-id=%2A"), 403, "a name is no pattern");
+}
+
+#[test]
+fn what_was_counted_last_stands_while_nobody_can_count() {
+    let (world, census) = (world(), Census::default());
+    let take = |census: &Census| {
+        let (census, store) = (census.clone(), world.store.clone());
+        world.simulation.block_on(&world.runtime, async move { census.take(&store).await })
+    };
+    let sizes = |known: &Known| known.used.iter().map(|(_, usage)| usage.bytes).collect::<Vec<_>>();
+    assert_eq!(world.ask("PUT", "/bucket/key", &[], b"data").status, 200);
+    let store = world.store.clone();
+    world.simulation.block_on(&world.runtime, async move { settle_all(&store).await });
+    let whole = take(&census);
+    assert_eq!((sizes(&whole), whole.hindrance), (vec![4], None));
+    (0..4).for_each(|drive| world.lose(drive));
+    let last = take(&census);
+    assert_eq!((sizes(&last), last.counted_at), (vec![4], whole.counted_at));
+    assert!(last.hindrance.is_some());
+    assert_eq!(take(&Census::default()).counted_at, None);
+}
+
+#[test]
+fn the_reduced_parity_that_holds_is_shown_and_not_exported() {
+    let world = world();
+    let shown = || text(&world, "get-config-kv?key=storage_class");
+    assert!(shown().contains(" standard= rrs=EC:1 "), "{}", shown());
+    assert!(text(&world, "config").contains(" standard= rrs= "));
+    put_text(&world, ("PUT", "set-config-kv"), "storage_class standard=EC:0").is_done();
+    assert!(shown().contains(" rrs=EC:0 "), "{}", shown());
+}
+
+#[test]
+fn a_target_that_is_not_there_cannot_be_reset() {
+    let world = world();
+    let reset = |name| put_text(&world, ("DELETE", "del-config-kv"), name);
+    put_text(&world, ("PUT", "set-config-kv"), "audit_webhook:a endpoint=http://a").is_done();
+    for name in ["audit_webhook:a", "audit_webhook", "audit_webhook:_", "api", "notify_kafka"] {
+        reset(name).is_done();
+    }
+    for name in ["audit_webhook:a", "identity_openid:b client_id", "notify_kafka:c"] {
+        reset(name).is(404, "XMinioConfigNotFoundError");
+    }
+}

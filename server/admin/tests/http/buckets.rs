@@ -1,0 +1,147 @@
+use basalt_admin::calls::archive;
+use basalt_fixture::admin::{ROOT, answer, ask};
+use basalt_fixture::world::{World, world};
+use basalt_s3::testing::ALICE;
+use serde_json::{Value, json};
+
+fn export(world: &World, query: &str) -> Vec<(String, Vec<u8>)> {
+    let told = answer(world, ROOT, ("GET", &format!("export-bucket-metadata{query}")), b"");
+    assert_eq!((told.status, told.header("content-type")), (200, "application/zip"));
+    archive::read(&told.body, |_| true, 1 << 20).expect("a zip")
+}
+
+fn import(world: &World, query: &str, archive: &[u8]) -> Value {
+    let call = ("PUT", &*format!("import-bucket-metadata{query}"));
+    let told = answer(world, ROOT, call, archive);
+    assert_eq!(told.status, 200, "{}", told.text());
+    serde_json::from_slice::<Value>(&told.body).expect("JSON")["buckets"].clone()
+}
+
+const VERSIONING: &[u8] = b"<VersioningConfiguration><Status>Enabled</Status>\
+    <ExcludedPrefixes><Prefix>tmp/</Prefix></ExcludedPrefixes></VersioningConfiguration>";
+const TAGS: &[u8] =
+    b"<Tagging><TagSet><Tag><Key>team</Key><Value>lake</Value></Tag></TagSet></Tagging>";
+const CORS: &[u8] = b"<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin>\
+    <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";
+const POLICY: &[u8] = br#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Principal":"*",
+    "Action":["s3:GetObject"],"Resource":["arn:aws:s3:::lake/*"]}]}"#;
+
+#[test]
+fn what_buckets_are_set_to_moves_to_another_server() {
+    let (from, to) = (world(), world());
+    assert_eq!(from.ask("PUT", "/lake", &[], b"").status, 200);
+    let parts = [("versioning", VERSIONING), ("tagging", TAGS), ("cors", CORS), ("policy", POLICY)];
+    for (name, document) in parts {
+        let put = from.ask("PUT", &format!("/lake?{name}"), &[], document);
+        assert!(matches!(put.status, 200 | 204), "{put:?}");
+    }
+    let quota = br#"{"size":1000,"quotatype":"hard"}"#;
+    let put = answer(&from, ROOT, ("PUT", "set-bucket-quota?bucket=lake"), quota);
+    assert_eq!(put.status, 200);
+    let all = export(&from, "");
+    let names = |told: &[(String, Vec<u8>)]| -> Vec<String> {
+        told.iter().map(|(path, _)| path.clone()).collect()
+    };
+    assert_eq!(names(&export(&from, "?bucket=bucket")), ["bucket/notification.xml"]);
+    assert_eq!(
+        names(&export(&from, "?bucket=lake")),
+        [
+            "lake/versioning.xml",
+            "lake/quota.json",
+            "lake/notification.xml",
+            "lake/policy.json",
+            "lake/tagging.xml",
+            "lake/cors.xml"
+        ]
+    );
+    let told = import(&to, "", &archive::write(all.clone()));
+    for item in ["versioning", "policy", "tagging", "cors", "quota"] {
+        assert_eq!(told["lake"][item], json!({"isSet": true}), "{told}");
+    }
+    assert_eq!(told["lake"]["lifecycle"], json!({"isSet": false}));
+    let told = ask(&to, ROOT, "GET", "get-bucket-quota?bucket=lake").document;
+    assert_eq!(told["size"], 1000);
+    for (name, _) in parts {
+        let target = format!("/lake?{name}");
+        assert_eq!(
+            to.ask("GET", &target, &[], b"").text(),
+            from.ask("GET", &target, &[], b"").text()
+        );
+    }
+    let absent = answer(&from, ROOT, ("GET", "export-bucket-metadata?bucket=none"), b"");
+    assert_eq!(absent.status, 404);
+}
+
+/// As MinIO writes them, with what is not here, and what nobody would write.
+#[test]
+fn each_document_is_told_of() {
+    let world = world();
+    let texts: [(&str, &[u8]); 9] = [
+        ("one/notification.xml", b"<NotificationConfiguration></NotificationConfiguration>"),
+        ("one/lifecycle.xml", b"<LifecycleConfiguration><Rule/></LifecycleConfiguration>"),
+        ("one/quota.json", br#"{"quota":1,"quotatype":"fifo"}"#),
+        ("one/policy.json", b"{}"),
+        ("one/bucket-targets.json", b"[]"),
+        ("two/versioning.xml", VERSIONING),
+        ("Two_/versioning.xml", VERSIONING),
+        ("two/other.txt", b"?"),
+        ("stray", b"?"),
+    ];
+    let packed = archive::write(texts.map(|(path, text)| (path.to_owned(), text.to_vec())));
+    let told = import(&world, "?bucket=two", &packed);
+    assert_eq!(told["one"], Value::Null, "only the bucket that was named");
+    assert_eq!(world.ask("HEAD", "/one", &[], b"").status, 404);
+    let told = import(&world, "", &packed);
+    assert_eq!(told["one"]["notification"], json!({"isSet": true}));
+    for (item, word) in [("lifecycle", "Status"), ("quota", "quota"), ("policy", "policy")] {
+        let error = told["one"][item]["error"].as_str().expect("it fails");
+        assert!(error.contains(word), "{error}");
+    }
+    assert!(told["one"]["error"].as_str().is_some_and(|text| text.contains("bucket-targets.json")));
+    assert_eq!(told["two"]["versioning"], json!({"isSet": true}));
+    assert!(told["two"]["error"].as_str().is_some_and(|text| text.contains("other.txt")));
+    assert!(told["Two_"]["error"].as_str().is_some_and(|text| !text.is_empty()));
+    let strange = answer(&world, ROOT, ("PUT", "import-bucket-metadata"), b"no zip");
+    assert_eq!(strange.status, 400);
+}
+
+#[test]
+fn only_who_may_moves_them() {
+    let world = world();
+    for call in [("GET", "export-bucket-metadata"), ("PUT", "import-bucket-metadata")] {
+        assert_eq!(answer(&world, ALICE, call, b"").status, 403);
+    }
+}
+
+#[test]
+fn what_minio_writes_of_a_private_bucket_is_taken_without_complaint() {
+    let texts = [
+        ("plain/notification.xml", "<NotificationConfiguration></NotificationConfiguration>"),
+        ("plain/bucket-targets.json", "<BucketTargets></BucketTargets>"),
+        ("plain/policy.json", r#"{"Version":"2012-10-17","Statement":[]}"#),
+    ];
+    let packed = archive::write(texts.map(|(path, text)| (path.to_owned(), text.into())));
+    let told = import(&world(), "", &packed).to_string();
+    assert!(told.contains("plain") && !told.contains("error"), "{told}");
+}
+
+#[test]
+fn lock_and_rules_move_and_no_archive_takes_a_lock_away() {
+    let lock: &[u8] = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
+        </ObjectLockConfiguration>";
+    let rules: &[u8] = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Expiration><Days>7</Days>\
+        </Expiration></Rule><ExpiryUpdatedAt>2025-01-01T10:00:00Z</ExpiryUpdatedAt></LifecycleConfiguration>";
+    let beside_rules = |other| {
+        let texts = [("lake/lifecycle.xml", rules), other];
+        archive::write(texts.map(|(path, text)| (path.to_owned(), text.to_vec())))
+    };
+    let (from, to) = (world(), world());
+    import(&from, "", &beside_rules(("lake/object-lock.xml", lock)));
+    import(&to, "", &archive::write(export(&from, "")));
+    assert_eq!(to.ask("GET", "/lake?lifecycle", &[], b"").element("Days"), "7");
+    let told = import(&to, "", &beside_rules(("lake/versioning.xml", VERSIONING)));
+    for item in ["versioning", "lifecycle"] {
+        assert!(told["lake"][item]["error"].is_string(), "{told}");
+    }
+    assert_eq!(to.ask("GET", "/lake?object-lock", &[], b"").status, 200);
+}

@@ -1,0 +1,561 @@
+//! Examines drive directories and block devices ([`device`]) before any drive is opened or written.
+//!
+//! Invariants: this module writes nothing into a directory (a first start creates missing ones,
+//! durably). A non-empty directory without a Basalt drive is rejected and never formatted, as is an
+//! unmounted mount point ([`mounts`]).
+//!
+//! A layout error (a duplicate directory, a drive used by another process) fails every start. A
+//! fault of one drive fails only a first start: later, the node decides whether the other drives
+//! suffice, and rechecks each drive with [`look`] while it runs.
+
+mod contents;
+pub mod device;
+mod label;
+pub mod location;
+mod mounts;
+mod notice;
+pub mod unmounted;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use basalt_config::environment::Environment;
+use basalt_config::error::Refusal;
+use basalt_engine::runtime::files::{capacity_bytes, further_files};
+use basalt_engine::units::{BLOCK_BYTES, BlockCount};
+use rustix::fs::Access;
+
+use contents::{Contents, handing_over};
+use device::Device;
+
+pub use label::Label;
+
+/// The first data file of a drive, in its directory.
+pub const DATA_FILE: &str = "basalt.data";
+/// The marker file in an empty directory that declares its previous drive permanently lost.
+pub const GIVEN_UP_FILE: &str = "basalt.replace";
+/// The least that `BASALT_FILE_SIZE_MAX` may say.
+const FILE_BYTES_MIN: u64 = 16 << 20;
+
+/// What is wrong with a drive, and what to do about it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Fault {
+    pub cause: String,
+    pub remedy: String,
+}
+
+impl Fault {
+    fn new(cause: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { cause: cause.into(), remedy: remedy.into() }
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.cause, self.remedy)
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum State {
+    /// Empty, or as mkfs leaves it.
+    Blank,
+    /// It has a data file, or is a device with a superblock; what that says is for the drive to read.
+    Ours,
+    Refused(Fault),
+}
+
+/// A local drive location and its state at start-up.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Drive {
+    pub path: PathBuf,
+    pub state: State,
+    /// Device number of the file system or device; drives with the same number share its space.
+    pub device: u64,
+    /// Usable drives of this node on that file system, this one included.
+    pub sharing: usize,
+    /// What the drive holds and can grow to, as its share.
+    pub space_bytes: u64,
+    /// The operator's limit for each of its data files.
+    pub file_max: Option<BlockCount>,
+    /// Its directory was missing, and made by this start.
+    pub made: bool,
+    pub terms: Terms,
+    /// Of the drive that belongs here, once the node knows its deployment.
+    pub label: Option<Label>,
+}
+
+/// The requirements on a drive directory, fixed while the node runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Terms {
+    /// The operator accepts file systems that are not fit for data.
+    pub allow_buffered: bool,
+    /// A blank directory on the root file system may become a drive. Where drives have file systems
+    /// of their own it is a mount point without its mount, and filling it would put a drive's data
+    /// on the root file system.
+    pub may_be_on_root: bool,
+}
+
+/// The operator's limit for each data file.
+pub fn file_max(environment: &Environment) -> Result<Option<BlockCount>, Refusal> {
+    let Some(variable) = environment.get("FILE_SIZE_MAX") else { return Ok(None) };
+    match basalt_config::memory::parse(variable.value).filter(|bytes| *bytes >= FILE_BYTES_MIN) {
+        Some(bytes) => Ok(Some(BlockCount(bytes / BLOCK_BYTES as u64))),
+        None => Err(Refusal::usage(
+            format!("{}={} is not valid", variable.name, variable.value),
+            "it is not a size of 16MiB or more",
+            "write it as 4TiB, or leave it out to use the limit of the file system",
+        )),
+    }
+}
+
+/// Removes a directory that this start created.
+pub fn unmake(path: &Path) -> io::Result<()> {
+    fs::remove_dir(path)
+}
+
+/// The current state of a drive location. Creates nothing.
+pub fn look(path: &Path, terms: Terms) -> State {
+    let state = || {
+        if device::is_meant(path) {
+            return Device::open(path)?.contents();
+        }
+        let directory = Directory::open(path)?;
+        directory.file_system(terms)?;
+        let state = Contents::of(path)?.state()?;
+        let unmounted = state == State::Blank && !terms.may_be_on_root;
+        if unmounted && directory.device == root_device() {
+            return Err(not_mounted());
+        }
+        Ok(state)
+    };
+    state().unwrap_or_else(State::Refused)
+}
+
+impl Drive {
+    /// Whether the location already held a drive when the process started.
+    pub fn was_formatted(&self) -> bool {
+        self.state == State::Ours
+    }
+
+    fn new(path: &Path, state: State, device: u64, allow_buffered: bool) -> Self {
+        let terms = Terms { allow_buffered, may_be_on_root: true };
+        let path = path.to_path_buf();
+        Self {
+            path,
+            state,
+            device,
+            sharing: 0,
+            space_bytes: 0,
+            file_max: None,
+            made: false,
+            label: None,
+            terms,
+        }
+    }
+
+    fn refuse(&mut self, fault: Fault) {
+        self.state = State::Refused(fault);
+    }
+
+    pub fn is_usable(&self) -> bool {
+        !matches!(self.state, State::Refused(_))
+    }
+}
+
+/// What was found. The drives stay locked against other processes until this is dropped.
+pub struct Examination {
+    /// As the paths were given.
+    pub drives: Vec<Drive>,
+    pub warnings: Vec<String>,
+    _locks: Vec<File>,
+}
+
+/// Examines the drives of this node. Missing directories are made, but only where no drive is ours
+/// yet: later a directory that is missing is a drive that is missing, and an empty one in its place
+/// would be taken for its replacement.
+pub fn examine(paths: &[PathBuf], allow_buffered: bool) -> Result<Examination, Refusal> {
+    let first_start = is_first_start(paths);
+    let open = |path: &Path| match device::is_meant(path) {
+        true => Device::open(path).map(Place::Device),
+        false if first_start => Directory::open_or_make(path).map(Place::Directory),
+        false => Directory::open(path).map(Place::Directory),
+    };
+    let there: Vec<bool> = paths.iter().map(|path| path.exists()).collect();
+    let opened: Vec<_> = paths.iter().map(|path| open(path)).collect();
+    check_distinct(paths, &opened)?;
+    let root_device = root_device();
+    let terms = Terms { allow_buffered, may_be_on_root: true };
+
+    let mut drives = Vec::new();
+    let mut locks = Vec::new();
+    let mut warnings = Vec::new();
+    for ((path, place), there) in paths.iter().zip(opened).zip(there) {
+        let mut drive = Drive::new(path, State::Blank, 0, allow_buffered);
+        drive.made = !there && matches!(place, Ok(Place::Directory(_)));
+        let examined = place.and_then(|place| match place {
+            Place::Device(device) => {
+                drive.state = device.contents()?;
+                locks.push(device.claim()?);
+                (drive.device, drive.space_bytes) = (device.number, device.length.bytes());
+                Ok(None)
+            }
+            Place::Directory(directory) => {
+                let warning = directory.file_system(terms)?;
+                let contents = Contents::of(path)?;
+                (drive.state, drive.device) = (contents.state()?, directory.device);
+                warnings.extend(warning.into_iter().chain(contents.warning()));
+                Ok(Some(directory))
+            }
+        });
+        match examined {
+            Err(fault) => drive.refuse(fault),
+            Ok(Some(directory)) if directory.lock()? => locks.push(directory.file),
+            Ok(_) => {}
+        }
+        drives.push(drive);
+    }
+    refuse_unmounted(&mut drives, root_device);
+    check_first_start(&drives)?;
+    share_space(&mut drives);
+    set_terms(&mut drives, root_device);
+    warnings.extend(root_warning(&drives, root_device));
+    Ok(Examination { drives, warnings, _locks: locks })
+}
+
+/// None of these places has a drive yet.
+pub fn is_first_start(paths: &[PathBuf]) -> bool {
+    !paths.iter().any(|path| holds_drive(path))
+}
+
+fn holds_drive(path: &Path) -> bool {
+    match device::is_meant(path) {
+        true => Device::open(path).and_then(|device| device.contents()) == Ok(State::Ours),
+        false => path.join(DATA_FILE).exists(),
+    }
+}
+
+/// The data file or block device of the drive at `path`.
+pub fn storage_of(path: &Path) -> PathBuf {
+    if device::is_meant(path) { path.to_owned() } else { path.join(DATA_FILE) }
+}
+
+enum Place {
+    Directory(Directory),
+    Device(Device),
+}
+
+/// A directory that is there and can be read.
+struct Directory {
+    path: PathBuf,
+    file: File,
+    device: u64,
+    inode: u64,
+}
+
+impl Directory {
+    fn open_or_make(path: &Path) -> Result<Self, Fault> {
+        make_durably(path).map_err(|error| {
+            Fault::new(
+                format!("the directory does not exist and cannot be created: {error}"),
+                "mount the drive, or create the directory and chown it to the user that the \
+                 server runs as",
+            )
+        })?;
+        Self::open(path)
+    }
+
+    fn open(path: &Path) -> Result<Self, Fault> {
+        let metadata = fs::metadata(path).map_err(|error| unreadable(path, &error))?;
+        if !metadata.is_dir() {
+            return Err(Fault::new("it is not a directory", "name a directory or a block device"));
+        }
+        let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+        let metadata = file.metadata().map_err(|error| unreadable(path, &error))?;
+        let (device, inode) = (metadata.dev(), metadata.ino());
+        if fs::metadata("/").is_ok_and(|root| (root.dev(), root.ino()) == (device, inode)) {
+            return Err(Fault::new("it is the root directory", "use a dedicated directory"));
+        }
+        Ok(Self { path: path.to_path_buf(), file, device, inode })
+    }
+
+    /// Refuses a file system that is not fit for data, or returns a warning about it.
+    fn file_system(&self, terms: Terms) -> Result<Option<String>, Fault> {
+        let path = self.path.display();
+        let magic = rustix::fs::fstatfs(&self.file)
+            .map_err(|error| unreadable(&self.path, &error.into()))?
+            .f_type;
+        // The field is signed on some platforms; a magic number has 32 bits.
+        match Fitness::of(magic as u32) {
+            Fitness::Proven => Ok(None),
+            Fitness::Unproven => Ok(Some(format!(
+                "{path}: releases are tested on XFS and ext4, not on file system type {magic:#x}"
+            ))),
+            Fitness::Unfit(name) if terms.allow_buffered => Ok(Some(format!(
+                "--allow-buffered: {path} is on {name} and may lose acknowledged data; for a trial \
+                 only"
+            ))),
+            Fitness::Unfit(name) => Err(Fault::new(
+                format!(
+                    "it is on {name}, which lacks the durability or direct I/O that a drive needs"
+                ),
+                "use a directory on XFS or ext4 (in a container: a mounted volume); \
+                 --allow-buffered accepts it for a trial",
+            )),
+        }
+    }
+
+    /// False where the file system knows no such lock; the data file is locked as well.
+    fn lock(&self) -> Result<bool, Refusal> {
+        match self.file.try_lock() {
+            Ok(()) => Ok(true),
+            Err(fs::TryLockError::Error(_)) => Ok(false),
+            Err(fs::TryLockError::WouldBlock) => {
+                let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
+                let who = match lock_holder(&locks, self.device, self.inode) {
+                    Some(pid) => format!("process {pid}"),
+                    None => "another process".to_owned(),
+                };
+                Err(in_use(&self.path, &who))
+            }
+        }
+    }
+}
+
+/// Refuses unless this is a drive that no process has open. For tools that read stopped drives.
+pub fn check_stopped(path: &Path) -> Result<(), Refusal> {
+    let refused = |fault: Fault| {
+        let what = format!("{} cannot be read as a drive", path.display());
+        Refusal::machine(what, fault.cause, fault.remedy)
+    };
+    if device::is_meant(path) {
+        let device = Device::open(path).map_err(refused)?;
+        return match device.contents().map_err(refused)? {
+            State::Ours => device.claim().map(drop).map_err(refused),
+            _ => Err(refused(Fault::new("it is empty", "name the device of a drive"))),
+        };
+    }
+    let directory = Directory::open(path).map_err(refused)?;
+    directory.lock()?;
+    let contents = Contents::of(path).map_err(refused)?;
+    match contents.state_for(Access::READ_OK).map_err(refused)? {
+        State::Ours => Ok(()),
+        _ => Err(refused(Fault::new(
+            format!("it has no {DATA_FILE}"),
+            "name the directory of a drive, as on the server's command line",
+        ))),
+    }
+}
+
+/// Refuses unless a new drive may be put into the directory, or on the device.
+pub fn check_vacant(path: &Path) -> Result<(), Refusal> {
+    let refused = |fault: Fault| {
+        let what = format!("{} cannot be used for a replacement drive", path.display());
+        Refusal::machine(what, fault.cause, fault.remedy)
+    };
+    let state = match device::is_meant(path) {
+        true => Device::open(path).and_then(|device| device.contents()),
+        false => Directory::open(path).and_then(|_| Contents::of(path)?.state()),
+    };
+    match state.map_err(refused)? {
+        State::Blank => Ok(()),
+        _ => Err(refused(Fault::new(
+            "it already contains a drive",
+            "leave it as it is: the server uses the drive if it can. To replace the drive, put \
+             an empty disk in its place first",
+        ))),
+    }
+}
+
+fn in_use(path: &Path, who: &str) -> Refusal {
+    Refusal::machine(
+        format!("drive {} is in use", path.display()),
+        format!("{who} has it open"),
+        "stop that process, or name other directories",
+    )
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> Fault {
+    let remedy = match error.kind() {
+        ErrorKind::NotFound => {
+            "mount the drive or put the directory back; an empty directory in its place is \
+             healed from the other drives"
+        }
+        ErrorKind::PermissionDenied => &handing_over(path),
+        _ => "check the drive and its file system; see dmesg for device errors",
+    };
+    Fault::new(format!("the directory cannot be read: {error}"), remedy)
+}
+
+fn not_mounted() -> Fault {
+    Fault::new(
+        "it is empty and on the root file system, while other drives have their own file \
+         systems: it is probably not mounted",
+        "mount its file system",
+    )
+}
+
+fn root_device() -> u64 {
+    fs::metadata("/").map_or(0, |root| root.dev())
+}
+
+/// Makes the directory and what leads to it where it is missing. Each new name is durable before
+/// the next is made.
+fn make_durably(path: &Path) -> io::Result<()> {
+    match fs::metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        // Anything else is for the caller to judge.
+        _ => return Ok(()),
+    }
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let parent = parent.unwrap_or(Path::new("."));
+    make_durably(parent)?;
+    match fs::create_dir(path) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+        _ => {}
+    }
+    File::open(parent)?.sync_all()
+}
+
+/// How suitable a file system type is for a drive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Fitness {
+    Proven,
+    Unproven,
+    /// Loses data on power loss, or has no direct I/O.
+    Unfit(&'static str),
+}
+
+impl Fitness {
+    /// By the magic number of statfs(2).
+    fn of(magic: u32) -> Self {
+        match magic {
+            0x5846_5342 | 0xef53 => Self::Proven,
+            0x0102_1994 => Self::Unfit("tmpfs (memory)"),
+            0x8584_58f6 => Self::Unfit("ramfs (memory)"),
+            0x794c_7630 => Self::Unfit("overlayfs (a container's own layer)"),
+            0x6969 => Self::Unfit("NFS"),
+            0xff53_4d42 | 0xfe53_4d42 | 0x517b => Self::Unfit("SMB"),
+            0x0102_1997 => Self::Unfit("9p"),
+            0x6573_5546 => Self::Unfit("FUSE"),
+            _ => Self::Unproven,
+        }
+    }
+}
+
+/// The process that holds a flock on the file, from the text of /proc/locks.
+fn lock_holder(locks: &str, device: u64, inode: u64) -> Option<u32> {
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let file = format!("{major:02x}:{minor:02x}:{inode}");
+    locks.lines().find_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        match fields[..] {
+            [_, "FLOCK", _, _, pid, place, ..] if place == file => pid.parse().ok(),
+            _ => None,
+        }
+    })
+}
+
+fn check_distinct(paths: &[PathBuf], opened: &[Result<Place, Fault>]) -> Result<(), Refusal> {
+    let mut seen = BTreeMap::new();
+    for (path, place) in paths.iter().zip(opened) {
+        let (kind, which) = match place {
+            Ok(Place::Directory(found)) => ("directory", (found.device, Some(found.inode))),
+            Ok(Place::Device(found)) => ("device", (found.number, None)),
+            Err(_) => continue,
+        };
+        if let Some(other) = seen.insert(which, path) {
+            return Err(Refusal::machine(
+                format!("{} and {} are the same {kind}", other.display(), path.display()),
+                format!(
+                    "a link or a mount makes one {kind} appear twice; a single failure would \
+                     lose two shards"
+                ),
+                format!("name each {kind} once"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Where formatted drives have file systems of their own, an empty directory on the root file
+/// system is a mount point without its mount.
+fn refuse_unmounted(drives: &mut [Drive], root_device: u64) {
+    let mounted = |drive: &Drive| drive.state == State::Ours && drive.device != root_device;
+    if !drives.iter().any(mounted) {
+        return;
+    }
+    for drive in drives {
+        if drive.state == State::Blank && drive.device == root_device {
+            drive.refuse(not_mounted());
+        }
+    }
+}
+
+/// A drive that is on the root file system now may be so later; of one that cannot be told, if
+/// others are.
+fn set_terms(drives: &mut [Drive], root_device: u64) {
+    let on_root = |drive: &Drive| drive.is_usable() && drive.device == root_device;
+    let any_on_root = drives.iter().any(on_root);
+    for drive in drives {
+        drive.terms.may_be_on_root = if drive.is_usable() { on_root(drive) } else { any_on_root };
+    }
+}
+
+/// Where no drive is ours yet, every drive must be fit: a deployment is formed with all of them.
+fn check_first_start(drives: &[Drive]) -> Result<(), Refusal> {
+    if drives.iter().any(|drive| drive.state == State::Ours) {
+        return Ok(());
+    }
+    let mut refused = drives.iter().filter_map(|drive| match &drive.state {
+        State::Refused(fault) => Some((drive, fault)),
+        _ => None,
+    });
+    let Some((drive, fault)) = refused.next() else { return Ok(()) };
+    let what = match refused.count() {
+        0 => format!("{} cannot be a drive", drive.path.display()),
+        more => format!("{} and {more} more cannot be drives", drive.path.display()),
+    };
+    Err(Refusal::machine(what, fault.cause.clone(), fault.remedy.clone()))
+}
+
+fn share_space(drives: &mut [Drive]) {
+    let mut sharing: BTreeMap<u64, usize> = BTreeMap::new();
+    for drive in drives.iter().filter(|drive| drive.is_usable()) {
+        *sharing.entry(drive.device).or_default() += 1;
+    }
+    for drive in drives.iter_mut().filter(|drive| drive.is_usable()) {
+        drive.sharing = sharing[&drive.device];
+        if device::is_meant(&drive.path) {
+            continue;
+        }
+        let first = drive.path.join(DATA_FILE);
+        let further = further_files(&first).into_iter().flatten().map(|(_, path)| path);
+        let held = further.chain([first]).flat_map(fs::metadata).map(|file| file.len()).sum();
+        let free =
+            rustix::fs::statvfs(&drive.path).map_or(0, |space| space.f_bavail * space.f_frsize);
+        drive.space_bytes = capacity_bytes(held, free, drive.sharing);
+    }
+}
+
+fn root_warning(drives: &[Drive], root_device: u64) -> Option<String> {
+    let on_root: Vec<String> = drives
+        .iter()
+        .filter(|drive| drive.is_usable() && drive.device == root_device)
+        .map(|drive| drive.path.display().to_string())
+        .collect();
+    (!on_root.is_empty()).then(|| {
+        format!(
+            "on the root file system: {}. When they fill up, so does the system; give drives file \
+             systems of their own",
+            on_root.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+//! Classifies a drive directory's contents and checks access to it.
+//!
+//! A directory with a data file is a drive regardless of its other files. No error here advises
+//! emptying a directory.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use basalt_config::shell::quoted;
+use basalt_engine::runtime::files::further_file_start;
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
+use rustix::process::{getegid, geteuid};
+
+use super::{DATA_FILE, Fault, GIVEN_UP_FILE, State, mounts, notice, unreadable};
+
+/// Made by mkfs in the root of an ext4 file system.
+const LOST_AND_FOUND: &str = "lost+found";
+const MINIO_DIRECTORY: &str = ".minio.sys";
+
+pub(super) struct Contents<'a> {
+    directory: &'a Path,
+    has_data: bool,
+    /// The name of one of its further data files.
+    further: Option<String>,
+    /// Names that are not ours, in order.
+    strays: Vec<String>,
+}
+
+impl<'a> Contents<'a> {
+    pub(super) fn of(directory: &'a Path) -> Result<Self, Fault> {
+        let unreadable = |error| unreadable(directory, &error);
+        let mut contents = Self { directory, has_data: false, further: None, strays: Vec::new() };
+        for entry in fs::read_dir(directory).map_err(unreadable)? {
+            let entry = entry.map_err(unreadable)?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let kind = entry.file_type().map_err(unreadable)?;
+            match name.as_str() {
+                DATA_FILE if kind.is_file() => contents.has_data = true,
+                GIVEN_UP_FILE | notice::FILE | notice::FORMER_FILE if kind.is_file() => {}
+                LOST_AND_FOUND => {}
+                _ if further_file_start(DATA_FILE, &name).is_some() => {
+                    contents.further = Some(name)
+                }
+                _ => contents.strays.push(name),
+            }
+        }
+        contents.strays.sort_unstable();
+        Ok(contents)
+    }
+
+    /// The directory's state, requiring read and write access.
+    pub(super) fn state(&self) -> Result<State, Fault> {
+        self.state_for(Access::READ_OK | Access::WRITE_OK)
+    }
+
+    pub(super) fn state_for(&self, access: Access) -> Result<State, Fault> {
+        if self.has_data {
+            self.check_access(&self.directory.join(DATA_FILE), access)?;
+            return Ok(State::Ours);
+        }
+        if let Some(further) = &self.further {
+            return Err(Fault::new(
+                format!("it holds {further}, a further data file of a drive, but no {DATA_FILE}"),
+                format!(
+                    "put {DATA_FILE} back; if it is lost, move the other data files elsewhere, and the \
+                     drive is healed from the rest of its set"
+                ),
+            ));
+        }
+        if let Some(fault) = self.foreign() {
+            return Err(fault);
+        }
+        if let Some(missing) = mounts::missing(self.directory) {
+            return Err(Fault::new(missing.to_string(), missing.remedy()));
+        }
+        self.check_access(self.directory, access)?;
+        Ok(State::Blank)
+    }
+
+    /// A warning about unknown files beside the data file.
+    pub(super) fn warning(&self) -> Option<String> {
+        let (directory, strays) = (self.directory.display(), self.named_strays()?);
+        Some(format!("{directory} holds {strays} beside {DATA_FILE}: not Basalt data, ignored"))
+    }
+
+    fn foreign(&self) -> Option<Fault> {
+        let holds = |name| self.strays.iter().any(|stray| stray == name);
+        Some(if holds(DATA_FILE) {
+            Fault::new(
+                format!("its {DATA_FILE:?} is a link or a directory, and not a file"),
+                "name the directory that contains the file itself",
+            )
+        } else if holds(MINIO_DIRECTORY) {
+            Fault::new(
+                format!("it holds a MinIO drive ({MINIO_DIRECTORY}), which is not touched"),
+                "start on empty directories and copy the objects over; see \
+                 docs/getting-started/migration.md",
+            )
+        } else if let Some(below) = self.drive_below() {
+            Fault::new(
+                format!("it is not a drive, but its subdirectory {below:?} is"),
+                "name the directories of the drives, as at their first start",
+            )
+        } else {
+            Fault::new(
+                format!("it holds {}, which is not Basalt data", self.named_strays()?),
+                "name an empty directory, or move this directory's contents elsewhere",
+            )
+        })
+    }
+
+    fn drive_below(&self) -> Option<&String> {
+        self.strays.iter().find(|name| self.directory.join(name).join(DATA_FILE).is_file())
+    }
+
+    fn named_strays(&self) -> Option<String> {
+        match &self.strays[..] {
+            [] => None,
+            [only] => Some(format!("{only:?}")),
+            [first, more @ ..] => Some(format!("{first:?} and {} more", more.len())),
+        }
+    }
+
+    /// Other errors are told by whoever opens it.
+    fn check_access(&self, path: &Path, access: Access) -> Result<(), Fault> {
+        if accessat(CWD, path, access, AtFlags::EACCESS) != Err(Errno::ACCESS) {
+            return Ok(());
+        }
+        let whose = fs::metadata(path).map_or_else(
+            |_| String::new(),
+            |found| {
+                format!(
+                    ", which is owned by user {} with mode {:04o}",
+                    found.uid(),
+                    found.mode() & 0o777
+                )
+            },
+        );
+        let cause = format!("user {} may not use {}{whose}", geteuid().as_raw(), path.display());
+        Err(Fault::new(cause, handing_over(self.directory)))
+    }
+}
+
+/// The remedy for a permission error. It uses numeric ids, which unlike names are also valid
+/// outside a container.
+pub(super) fn handing_over(path: &Path) -> String {
+    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    let shown = quoted(&path.to_string_lossy());
+    match fs::metadata(path) {
+        Ok(found) if found.uid() == user && found.mode() & 0o700 != 0o700 => {
+            format!("give its owner access: chmod -R u+rwX {shown}")
+        }
+        Ok(_) => {
+            format!("if the server is to run as this user: chown -R {user}:{group} {shown}")
+        }
+        Err(_) => format!(
+            "give user {user} search permission on the parent directories with chown or chmod; \
+             namei -l {shown} shows them"
+        ),
+    }
+}

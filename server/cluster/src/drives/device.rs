@@ -1,0 +1,271 @@
+//! Examines a block device: its contents, and whether it is in use.
+//!
+//! Invariants: a device is blank only if all sampled blocks are zero, at both ends and spread over
+//! the rest. It is a Basalt drive only if its first MiB contains nothing but drive structures:
+//! superblocks can survive under a new file system, and opening the drive would repair them and
+//! damage that file system. This module writes only the replacement marker, and only to a blank
+//! device.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Seek, SeekFrom};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use basalt_config::topology::capacity;
+use basalt_engine::buffer::Buffer;
+use basalt_engine::checksum::crc64;
+use basalt_engine::superblock::{COPIES, MAGIC, REGION_END};
+use basalt_engine::units::{BLOCK_BYTES, BlockCount, BlockIndex};
+use rustix::fs::OFlags;
+
+use super::location::{DYING_PROCESS, LOCK_LOOK};
+use super::{Fault, State};
+
+/// The block of a blank device that holds the replacement marker.
+pub const GIVEN_UP_AT: BlockIndex = BlockIndex(1);
+const GIVEN_UP: &[u8] = b"Basalt: the drive that stood here is gone for good.\n";
+
+const LENGTH_MIN: BlockCount = BlockCount(64 << 20 >> 12);
+/// Read at each end: labels of file systems, volumes and arrays stand there.
+const END: BlockCount = BlockCount(4 << 20 >> 12);
+/// Read in between, within a second on a hard disk.
+const SAMPLES: u64 = 64;
+const SAMPLE: BlockCount = BlockCount(256 << 10 >> 12);
+static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
+
+/// What others put at which byte. They give a refusal its words; anything else is refused as well.
+const SIGNATURES: [(usize, &[u8], &str); 8] = [
+    (0, b"XFSB", "an XFS file system"),
+    (0, b"LUKS\xba\xbe", "an encrypted volume"),
+    (512, b"LABELONE", "an LVM volume"),
+    (1080, b"\x53\xef", "an ext4 file system"),
+    (4086, b"SWAPSPACE2", "swap space"),
+    (4096, b"\xfc\x4e\x2b\xa9", "a RAID member"),
+    (65_600, b"_BHRfS_M", "a Btrfs file system"),
+    (510, b"\x55\xaa", "a partition table or a boot sector"),
+];
+
+/// Whether the path leads to a block device, or to nothing where only a device can come to be.
+pub fn is_meant(path: &Path) -> bool {
+    match fs::metadata(path) {
+        Ok(found) => found.file_type().is_block_device(),
+        Err(_) => is_among_devices(&fs::read_link(path).unwrap_or_else(|_| path.to_owned())),
+    }
+}
+
+/// Whether the name stands in /dev, which is memory, and not in a file system that is mounted below it.
+pub fn is_among_devices(path: &Path) -> bool {
+    let file_system = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
+    let nearest = path.ancestors().skip(1).find_map(|above| fs::canonicalize(above).ok());
+    let devices = Path::new("/dev");
+    nearest.is_some_and(|above| {
+        above.starts_with(devices) && file_system(&above) == file_system(devices)
+    })
+}
+
+/// A device that is there and can be read.
+pub struct Device {
+    path: PathBuf,
+    file: File,
+    /// As the kernel numbers it.
+    pub number: u64,
+    pub length: BlockCount,
+}
+
+impl Device {
+    /// Opens the device for examination, even if it is in use.
+    pub fn open(path: &Path) -> Result<Self, Fault> {
+        let mut file = direct(OFlags::empty()).open(path).map_err(unusable)?;
+        let number = file.metadata().map_err(unusable)?.rdev();
+        let bytes = file.seek(SeekFrom::End(0)).map_err(unusable)?;
+        if bytes < LENGTH_MIN.bytes() {
+            return Err(Fault::new(
+                format!("the device has {}", capacity::text(bytes)),
+                format!("name one of {} or more", capacity::text(LENGTH_MIN.bytes())),
+            ));
+        }
+        let length = BlockCount(bytes / BLOCK_BYTES as u64);
+        Ok(Self { path: path.to_owned(), file, number, length })
+    }
+
+    /// Claims the device exclusively until the result is dropped. Waits briefly for a killed
+    /// process to release it.
+    pub(super) fn claim(&self) -> Result<File, Fault> {
+        let mut left = DYING_PROCESS;
+        loop {
+            match direct(OFlags::EXCL).write(true).open(&self.path) {
+                Err(error) if error.kind() == ErrorKind::ResourceBusy && !left.is_zero() => {
+                    left = left.saturating_sub(LOCK_LOOK);
+                    std::thread::sleep(LOCK_LOOK);
+                }
+                claimed => return claimed.map_err(unusable),
+            }
+        }
+    }
+
+    pub fn contents(&self) -> Result<State, Fault> {
+        let head = self.read(BlockIndex(0), BlockCount(REGION_END.0))?;
+        let state = head_of(&head).map_err(|what| self.foreign(&what))?;
+        if state == State::Blank {
+            self.check_unused()?;
+        }
+        Ok(state)
+    }
+
+    /// Refuses a device that has anything behind its first MiB.
+    pub fn check_unused(&self) -> Result<(), Fault> {
+        let ends = [REGION_END.0, self.length.0 - END.0].map(|at| (at, END));
+        let samples = (1..SAMPLES).map(|sample| (self.length.0 / SAMPLES * sample, SAMPLE));
+        for (at, length) in ends.into_iter().chain(samples) {
+            let blocks = self.read(BlockIndex(at), length)?;
+            if let Some(block) = blocks.chunks(BLOCK_BYTES).position(|block| !is_zero(block)) {
+                return Err(self.foreign(&data_at(BlockIndex(at + block as u64))));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn is_given_up(&self) -> bool {
+        self.read(GIVEN_UP_AT, BlockCount(1)).is_ok_and(|block| says_given_up(&block))
+    }
+
+    /// Durably writes the replacement marker.
+    pub fn give_up(&self) -> Result<(), Fault> {
+        let claimed = self.claim()?;
+        if self.contents()? != State::Blank {
+            return Err(Fault::new("it now contains a drive", "leave it as it is"));
+        }
+        let mut block = Buffer::zeroed(BlockCount(1));
+        block[..GIVEN_UP.len()].copy_from_slice(GIVEN_UP);
+        claimed.write_all_at(&block, GIVEN_UP_AT.offset_bytes()).map_err(unusable)?;
+        claimed.sync_all().map_err(unusable)
+    }
+
+    fn read(&self, at: BlockIndex, length: BlockCount) -> Result<Buffer, Fault> {
+        let mut blocks = Buffer::zeroed(length);
+        self.file.read_exact_at(&mut blocks, at.offset_bytes()).map_err(unusable)?;
+        Ok(blocks)
+    }
+
+    fn foreign(&self, what: &str) -> Fault {
+        Fault::new(
+            format!("it holds {what}, which is not Basalt data"),
+            format!(
+                "name an empty device; if nothing on this one is needed, empty it first: {}",
+                emptying(&self.path)
+            ),
+        )
+    }
+}
+
+/// The command that makes a device blank.
+pub fn emptying(path: &Path) -> String {
+    format!("wipefs --all {0} && blkdiscard --zeroout {0}", path.display())
+}
+
+/// Options that bypass the page cache, which may be stale.
+pub(super) fn direct(flags: OFlags) -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).custom_flags((flags | OFlags::DIRECT).bits().cast_signed());
+    options
+}
+
+/// What the first MiB says, or what it holds that is not ours.
+fn head_of(head: &[u8]) -> Result<State, String> {
+    let signed = SIGNATURES.iter().find(|(at, signature, _)| head[*at..].starts_with(signature));
+    let blocks = || (0..).map(BlockIndex).zip(head.chunks(BLOCK_BYTES));
+    let is_drive = blocks().any(|(at, block)| COPIES.contains(&at) && block.starts_with(MAGIC));
+    let is_ours = |at: BlockIndex, block: &[u8]| match at {
+        // A partition table leaves the first bytes of its block as they were.
+        BlockIndex(0) => block.starts_with(MAGIC) && (is_whole(block) || signed.is_none()),
+        GIVEN_UP_AT => says_given_up(block),
+        _ => is_drive && COPIES.contains(&at),
+    };
+    match blocks().find(|(at, block)| !is_zero(block) && !is_ours(*at, block)) {
+        Some((at, _)) => Err(signed.map_or_else(|| data_at(at), |(.., what)| (*what).to_owned())),
+        None if is_drive => Ok(State::Ours),
+        None => Ok(State::Blank),
+    }
+}
+
+fn is_whole(superblock: &[u8]) -> bool {
+    let (content, checksum) = superblock.split_at(BLOCK_BYTES - 8);
+    checksum == crc64(content).to_le_bytes()
+}
+
+fn says_given_up(block: &[u8]) -> bool {
+    block.strip_prefix(GIVEN_UP).is_some_and(is_zero)
+}
+
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes == &ZEROS[..bytes.len()]
+}
+
+fn data_at(at: BlockIndex) -> String {
+    format!("data in the block at byte {}", at.offset_bytes())
+}
+
+pub fn in_use() -> Fault {
+    Fault::new(
+        "the device is in use: it is mounted, part of a volume, open in another process, or it hangs",
+        "release the device (see lsblk, fuser and dmesg), or name another device",
+    )
+}
+
+fn unusable(error: impl std::borrow::Borrow<io::Error>) -> Fault {
+    let error = error.borrow();
+    let remedy = match error.kind() {
+        ErrorKind::ResourceBusy => return in_use(),
+        ErrorKind::NotFound => {
+            "attach the device, or correct its name; names in /dev/disk/by-id are stable across \
+             reboots"
+        }
+        ErrorKind::PermissionDenied => {
+            "chown the device to the user that the server runs as, and add a udev rule for \
+             later boots"
+        }
+        _ => "check the device; see dmesg for device errors",
+    };
+    Fault::new(format!("the device cannot be used: {error}"), remedy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn head(written: &[(usize, &[u8])]) -> Result<State, String> {
+        let mut head = vec![0; 1 << 20];
+        for (at, bytes) in written {
+            head[*at..][..bytes.len()].copy_from_slice(bytes);
+        }
+        head_of(&head)
+    }
+
+    #[test]
+    fn one_byte_anywhere_is_somebody_elses() {
+        assert_eq!(head(&[]), Ok(State::Blank));
+        assert_eq!(head(&[(4096, GIVEN_UP)]), Ok(State::Blank));
+        for at in (0..REGION_END.0).map(BlockIndex) {
+            let last = at.offset_bytes() as usize + BLOCK_BYTES - 1;
+            assert_eq!(head(&[(4096, GIVEN_UP), (last, b"x")]), Err(data_at(at)));
+        }
+    }
+
+    #[test]
+    fn what_was_made_over_a_drive_is_not_ours() {
+        let drive = COPIES.map(|at| (at.offset_bytes() as usize, &MAGIC[..]));
+        assert_eq!(head(&drive), Ok(State::Ours));
+        assert_eq!(head(&[drive[2], drive[3], (drive[1].0, b"rot")]), Ok(State::Ours));
+        for (at, signature, what) in SIGNATURES {
+            assert_eq!(head(&[&drive[..], &[(at, signature)]].concat()), Err(what.to_owned()));
+        }
+    }
+
+    #[test]
+    fn what_is_missing_among_devices_is_a_device() {
+        assert!(is_meant(Path::new("/dev/basalt-none")));
+        assert!(is_meant(Path::new("/dev/basalt-none/by-id/drive")));
+        assert!(!is_meant(Path::new("/dev/shm/basalt-none")));
+        assert!(!is_meant(Path::new("/development/basalt-none")));
+    }
+}

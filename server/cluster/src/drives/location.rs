@@ -1,0 +1,316 @@
+//! A drive location backed by a directory or a block device. Only Basalt's own files are written to
+//! a directory, and a location with other contents is never formatted. The kind of location is
+//! checked on each use, because a replacement drive may be of the other kind.
+
+use std::cell::{Cell, RefCell};
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use basalt_engine::Error;
+use basalt_engine::buffer::Buffer;
+use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::files::{DriveStorage, Growth, further_files};
+use basalt_engine::seam::{Aside, Clock, Spawn, Storage, WriteSync};
+use basalt_engine::superblock::Copies;
+use basalt_engine::units::{BlockCount, DriveIndex};
+use futures_util::future::{Either, join_all, select};
+
+use super::device::{self, Device};
+use super::{DATA_FILE, Drive, Fault, GIVEN_UP_FILE, State, mounts, notice};
+use crate::drives;
+use crate::format::{Found, Identity};
+use crate::supervisor::Bay;
+
+/// How long a killed process may take to let its files go.
+pub(crate) const DYING_PROCESS: Duration = Duration::from_secs(4);
+pub(crate) const LOCK_LOOK: Duration = Duration::from_millis(20);
+/// A path that does not answer within this has no drive that could be used.
+const SEARCH_PATIENCE: Duration = Duration::from_secs(5);
+
+pub struct LocalBay {
+    runtime: GlommioRuntime,
+    place: Drive,
+    /// Held while the drive is open, against a second process.
+    lock: RefCell<Option<File>>,
+    /// The drive that was opened here last had a file system of its own.
+    was_mounted: Cell<bool>,
+    /// The other path at which this seat's drive was last found.
+    moved_to: RefCell<Option<PathBuf>>,
+}
+
+impl LocalBay {
+    pub fn new(runtime: GlommioRuntime, place: Drive) -> Self {
+        Self {
+            runtime,
+            place,
+            lock: RefCell::new(None),
+            was_mounted: Cell::new(false),
+            moved_to: RefCell::new(None),
+        }
+    }
+
+    fn growth(&self) -> Growth {
+        Growth { sharing: self.place.sharing, file_max: self.place.file_max }
+    }
+
+    async fn is_device(&self) -> Result<bool, Error> {
+        self.ask(|path| Ok(device::is_meant(path))).await
+    }
+
+    async fn ask_device<T: Send + 'static>(
+        &self,
+        question: fn(&Device) -> Result<T, Fault>,
+    ) -> Result<T, Error> {
+        let ask = move |path: &Path| {
+            let answer = Device::open(path).and_then(|device| question(&device));
+            answer.map_err(|fault| refused(path, fault.cause, &fault.remedy))
+        };
+        self.ask(ask).await
+    }
+
+    /// Asks the file system on a thread of its own: one that hangs must not hold up the core.
+    async fn ask<T: Send + 'static>(
+        &self,
+        question: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let path = self.place.path.clone();
+        let answer = self.runtime.aside(move || question(&path)).await;
+        answer.unwrap_or_else(|error| {
+            let reason = format!("cannot start a thread to examine the drive: {error}");
+            Err(refused(&self.place.path, reason, "Check the limits of this process"))
+        })
+    }
+
+    /// Refuses to format this place for a drive that has moved to another path since the node started.
+    async fn check_not_moved(&self) -> Result<(), Error> {
+        let Some(label) = &self.place.label else { return Ok(()) };
+        let find_at = async |path: &PathBuf| {
+            let (label, at) = (label.clone(), path.clone());
+            let read = std::pin::pin!(self.runtime.aside(move || label.is_at(&at)));
+            let patience = std::pin::pin!(self.runtime.sleep(SEARCH_PATIENCE));
+            matches!(select(read, patience).await, Either::Left((Ok(true), _)))
+                .then(|| path.clone())
+        };
+        // This is asked every second while the drive is elsewhere: the other paths are not read each time.
+        let mut found = match self.moved_to.take() {
+            Some(known) => find_at(&known).await,
+            None => None,
+        };
+        if found.is_none() {
+            let others = label.paths.iter().filter(|path| **path != self.place.path);
+            found = join_all(others.map(find_at)).await.into_iter().flatten().next();
+        }
+        let Some(path) = found else { return Ok(()) };
+        let reason =
+            format!("it is empty, and is not formatted: its drive is at {} now", path.display());
+        self.moved_to.replace(Some(path));
+        Err(refused(
+            &self.place.path,
+            reason,
+            "Restart this node to use the drive there, or move it back",
+        ))
+    }
+
+    async fn take_lock(&self) -> Result<(), Error> {
+        self.lock.borrow_mut().take();
+        let directory = self.ask(lock_directory).await?;
+        *self.lock.borrow_mut() = Some(directory);
+        Ok(())
+    }
+
+    /// A drive is in use here: that its predecessor is gone has been obeyed, or is not so. Nobody waits for
+    /// the file system to take note.
+    fn note_use(&self) {
+        let (runtime, path) = (self.runtime.clone(), self.place.path.clone());
+        self.runtime.spawn(async move {
+            if let Err(error) = runtime.aside(move || note_use(&path)).await {
+                tracing::warn!(%error, "cannot start a thread to record that a drive is in use");
+            }
+        });
+    }
+
+    /// Opens the data file. After a process was killed, or the drive was fenced, the kernel still holds
+    /// the file for as long as operations on it are in flight; the directory's lock is free at once and
+    /// tells that case from another process that lives.
+    async fn open_file(&self) -> Result<DriveStorage, Error> {
+        self.take_lock().await?;
+        let hangs = Fault {
+            cause: "the drive hangs: earlier I/O has not completed".to_owned(),
+            remedy: "The drive is opened when that I/O completes; check dmesg for device errors"
+                .to_owned(),
+        };
+        self.open_once_free(&self.place.path.join(DATA_FILE), hangs).await
+    }
+
+    /// What the device holds is looked at again once nobody else can change it.
+    async fn open_device(&self) -> Result<DriveStorage, Error> {
+        self.lock.borrow_mut().take();
+        let storage = self.open_once_free(&self.place.path, device::in_use()).await?;
+        self.ask_device(Device::contents).await?;
+        storage.probe().await?;
+        Ok(storage)
+    }
+
+    async fn open_once_free(&self, path: &Path, in_use: Fault) -> Result<DriveStorage, Error> {
+        let give_up = self.runtime.now().plus(DYING_PROCESS);
+        loop {
+            match DriveStorage::open(&self.runtime, path, self.growth()).await {
+                Err(Error::InUse { .. }) if self.runtime.now() < give_up => {
+                    self.runtime.sleep(LOCK_LOOK).await;
+                }
+                Err(Error::InUse { .. }) => {
+                    return Err(refused(path, in_use.cause, &in_use.remedy));
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+impl Bay for LocalBay {
+    type Storage = DriveStorage;
+
+    fn name(&self) -> String {
+        self.place.path.display().to_string()
+    }
+
+    fn warn_earlier_releases(&self) {
+        let (runtime, path) = (self.runtime.clone(), self.place.path.clone());
+        let drive = self.name();
+        self.runtime.spawn(async move {
+            if let Ok(Err(error)) = runtime.aside(move || notice::put_up(&path)).await {
+                tracing::warn!(drive, %error, "cannot update the notice file that keeps format 1 builds off this drive; check \
+                 that the directory is writable");
+            }
+        });
+    }
+
+    async fn look(&self) -> Found {
+        let (terms, was_mounted) = (self.place.terms, self.was_mounted.get());
+        let look = move |path: &Path| {
+            let state = drives::look(path, terms);
+            Ok((state, was_mounted && path.is_dir() && !mounts::is_mounted(path)))
+        };
+        match self.ask(look).await {
+            Err(error) => return Found::Unusable(error.to_string()),
+            Ok((State::Refused(fault), _)) => return Found::Unusable(fault.to_string()),
+            Ok((State::Blank, true)) => {
+                return Found::Unusable("it is not mounted any more; mount it".to_owned());
+            }
+            Ok((State::Blank, false)) => return Found::Blank,
+            Ok((State::Ours, _)) => {}
+        }
+        let is_device = self.is_device().await;
+        let opened = match is_device.clone() {
+            Ok(true) => self.open_device().await,
+            Ok(false) => self.open_file().await,
+            Err(error) => Err(error),
+        };
+        let has_further = opened.as_ref().is_ok_and(|storage| storage.file_count() > 1);
+        let copies = match opened {
+            Ok(storage) => Copies::read(&storage).await,
+            Err(error) => Err(error),
+        };
+        let copies = match copies {
+            Ok(copies) => copies,
+            Err(error) => return Found::Unusable(error.to_string()),
+        };
+        match copies.chosen() {
+            Some(superblock) => Found::Ours(Identity {
+                drive: superblock.drive,
+                deployment: superblock.deployment,
+                set: superblock.set,
+                position: DriveIndex(superblock.position),
+                sets: superblock.sets,
+                forming: superblock.forming,
+                map: superblock.map.clone(),
+            }),
+            None if is_device == Ok(true) => match self.ask_device(Device::check_unused).await {
+                Ok(()) if copies.is_blank() => Found::Blank,
+                _ => Found::Unusable(format!(
+                    "the device has no valid superblock. Empty it to have the drive healed from \
+                     the others: {}",
+                    device::emptying(&self.place.path)
+                )),
+            },
+            // A format that a power cut interrupted before anything was there to lose.
+            None if copies.is_blank() && !has_further => Found::Blank,
+            None => Found::Unusable(format!(
+                "{DATA_FILE} has no valid superblock: it is not a drive, or was overwritten. \
+                 Keep that file. If the rest of its erasure set is healthy, a new drive at this \
+                 path is healed from the others (docs/runbooks/replace-a-drive.md)"
+            )),
+        }
+    }
+
+    async fn open(&self) -> Result<DriveStorage, Error> {
+        if self.is_device().await? {
+            return self.open_device().await;
+        }
+        let storage = self.open_file().await?;
+        self.was_mounted.set(self.ask(|path| Ok(mounts::is_mounted(path))).await?);
+        self.note_use();
+        Ok(storage)
+    }
+
+    async fn is_given_up(&self) -> bool {
+        let is_given_up = |path: &Path| match device::is_meant(path) {
+            true => Ok(Device::open(path).is_ok_and(|device| device.is_given_up())),
+            false => Ok(path.join(GIVEN_UP_FILE).exists()),
+        };
+        self.ask(is_given_up).await.unwrap_or(false)
+    }
+
+    async fn create(&self) -> Result<DriveStorage, Error> {
+        self.check_not_moved().await?;
+        if self.is_device().await? {
+            let storage = self.open_device().await?;
+            storage
+                .write(device::GIVEN_UP_AT, Buffer::zeroed(BlockCount(1)), WriteSync::Cached)
+                .await?;
+            return Ok(storage);
+        }
+        self.take_lock().await?;
+        self.ask(|path| remove_blank(&path.join(DATA_FILE))).await?;
+        DriveStorage::create(&self.runtime, &self.place.path.join(DATA_FILE), self.growth()).await
+    }
+}
+
+fn refused(path: &Path, reason: String, remedy: &str) -> Error {
+    Error::Refused { path: path.to_path_buf(), reason, remedy: remedy.to_owned() }
+}
+
+fn note_use(path: &Path) {
+    match fs::remove_file(path.join(GIVEN_UP_FILE)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            tracing::warn!(drive = %path.display(), %error, "cannot remove {GIVEN_UP_FILE}");
+        }
+        _ => {}
+    }
+    if let Err(error) = mounts::remember(path) {
+        tracing::debug!(drive = %path.display(), %error, "cannot record whether the drive is a mount point");
+    }
+}
+
+fn lock_directory(path: &Path) -> Result<File, Error> {
+    let directory = File::open(path)
+        .map_err(|error| refused(path, format!("cannot be opened: {error}"), "Check the drive"))?;
+    directory.try_lock().map_err(|_| Error::InUse { path: path.to_path_buf() })?;
+    Ok(directory)
+}
+
+/// A blank data file is what an interrupted format leaves. That never has further files.
+fn remove_blank(data_file: &Path) -> Result<(), Error> {
+    if !further_files(data_file).is_ok_and(|further| further.is_empty()) {
+        let reason = "its directory may hold further data files of a drive".to_owned();
+        return Err(refused(data_file, reason, "Check the drive"));
+    }
+    match fs::remove_file(data_file) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(refused(data_file, format!("cannot be replaced: {error}"), "Check the drive"))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,483 @@
+//! Decides how a node starts, from its own drives and those that peers report: format a new
+//! deployment, open an existing one, format an added pool, wait, or fail. The decision is a pure
+//! function, so every case can be tested.
+//!
+//! Erasure sets are initialised in two steps: all drives are formatted as *forming*, then all are
+//! marked *formed*. A crash in between leaves either no formed drive, and the process restarts, or
+//! at least one, which proves that all were formatted. [`initialize`] has the protocol between
+//! nodes.
+//!
+//! **No set is formed twice**, however many of its drives are blank or missing. Sets are formed in
+//! command-line order, at the first start or when their pool is added. A drive records the number
+//! of sets ([`SetCount`]) when it is formatted and each time it is opened, before it serves any
+//! request. Trailing sets are formed only if none of their drives is formed, R drives of every
+//! earlier set are present, and none of those records them. That never holds for a set of the first
+//! start, because every drive was formatted with a count that includes it. An added set stores
+//! nothing until the layout assigns it partitions. W drives of set 0 decide that, all opened with
+//! the higher count, and any R drives include one of them (R + W > D). So an unrecorded set is
+//! empty, and a recorded set whose drives are all blank is reported and left untouched.
+//!
+//! A cluster node polls its peers and calls [`decide`] until the decision is not to wait. A single
+//! node decides at once ([`plan`]).
+
+pub mod arrangement;
+mod error;
+pub mod initialize;
+
+use std::collections::BTreeSet;
+
+use basalt_engine::generation::turned;
+use basalt_engine::request::{Member, SetMap};
+use basalt_engine::superblock::SetCount;
+use basalt_engine::units::{DeploymentId, DriveId, DriveIndex, Epoch, SetIndex};
+use basalt_net::node::NodeIndex;
+use basalt_net::quorum::Quorums;
+use basalt_net::wire::message::Standing;
+
+pub use error::{Occasion, Refusal, Waiting};
+
+/// The identity in a formatted drive's superblock.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Identity {
+    pub drive: DriveId,
+    pub deployment: DeploymentId,
+    pub set: SetIndex,
+    pub position: DriveIndex,
+    pub sets: SetCount,
+    pub forming: bool,
+    pub map: SetMap,
+}
+
+impl Identity {
+    /// Whether the drive was formatted as a replacement and the crash came before its set knew it:
+    /// there is nothing on it.
+    pub fn never_joined(&self) -> bool {
+        let member = self.map.drives.get(usize::from(self.position.0));
+        member.is_none_or(|member| member.drive != self.drive)
+    }
+
+    /// Whether its set is formed. A replacement is formatted only for a set that is.
+    pub fn is_of_formed_set(&self) -> bool {
+        !self.forming || self.never_joined()
+    }
+}
+
+/// The contents of a drive location.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Found {
+    Blank,
+    Ours(Identity),
+    /// Not usable now, and why: not there, foreign, unreadable.
+    Unusable(String),
+    /// Its node has not said yet.
+    Unreached,
+}
+
+/// For other nodes.
+impl From<Found> for Standing {
+    fn from(found: Found) -> Self {
+        match found {
+            Found::Blank => Self::Blank,
+            Found::Ours(identity) => {
+                let Identity { drive, deployment, set, position, sets, forming, map } = identity;
+                Self::Drive { drive, deployment, set, position, sets, forming, map }
+            }
+            Found::Unusable(reason) => Self::Unusable(reason),
+            Found::Unreached => unreachable!("every node knows its own seats"),
+        }
+    }
+}
+
+/// What another node tells of one of its seats.
+impl From<Standing> for Found {
+    fn from(standing: Standing) -> Self {
+        match standing {
+            Standing::Blank => Self::Blank,
+            Standing::Drive { drive, deployment, set, position, sets, forming, map } => {
+                Self::Ours(Identity { drive, deployment, set, position, sets, forming, map })
+            }
+            Standing::Unusable(reason) => Self::Unusable(reason),
+        }
+    }
+}
+
+/// What to do with one drive.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// Format it as one of the first members of its set, forming.
+    Found(DriveId),
+    /// Open it; it is what it should be.
+    Open(DriveId),
+    /// Something else than the drive of the map, that may join the set: an empty directory, or a drive that
+    /// was replaced or has not joined yet.
+    Join,
+    /// Leave it alone, for this reason.
+    Refuse(String),
+    /// Nothing is known of it; its own node decides.
+    Leave,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Plan {
+    pub deployment: DeploymentId,
+    /// How many sets the deployment was founded with. Those behind them were added later.
+    pub founded_sets: u16,
+    /// The first set that is formed by this start; so are all behind it.
+    pub forms: Option<SetIndex>,
+    /// The newest map of each set that any superblock holds.
+    pub maps: Vec<SetMap>,
+    /// By set, then by position.
+    pub steps: Vec<Vec<Step>>,
+}
+
+impl Plan {
+    /// The set count that drives record once the plan is carried out.
+    pub fn set_count(&self) -> SetCount {
+        SetCount { founded: self.founded_sets, formed: count(self.maps.len()) }
+    }
+}
+
+/// The node that coordinates formatting: the first on the command line.
+pub const FOUNDER: NodeIndex = NodeIndex(0);
+
+/// What a node does next at its start.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Decision {
+    /// Open the drives of this node by the plan, and serve.
+    Start(Plan),
+    /// Only at the founder: have every drive formatted by the plan, and when all are, marked formed; then
+    /// ask again.
+    Form(Plan),
+    /// Ask again in a while.
+    Wait(Waiting),
+}
+
+/// Decides the start of a node that has all drives. `random` draws ids.
+pub fn plan(found: &[Vec<Found>], random: impl FnMut() -> u128) -> Result<Plan, Refusal> {
+    let nodes: Vec<Vec<NodeIndex>> = found.iter().map(|set| vec![FOUNDER; set.len()]).collect();
+    match decide(found, &nodes, FOUNDER, random)? {
+        Decision::Start(plan) | Decision::Form(plan) => Ok(plan),
+        Decision::Wait(waiting) => unreachable!("there is nobody to wait for: {waiting}"),
+    }
+}
+
+/// Decides the next step of node `here`. `found` and `nodes` are indexed by set, then by position.
+/// `random` generates ids.
+pub fn decide(
+    found: &[Vec<Found>],
+    nodes: &[Vec<NodeIndex>],
+    here: NodeIndex,
+    mut random: impl FnMut() -> u128,
+) -> Result<Decision, Refusal> {
+    if !identities(found).any(|(_, _, identity)| identity.is_of_formed_set()) {
+        return form(found, nodes, here, None, &mut random);
+    }
+    // Sets that nobody knows of may be new ones: they have nothing to show.
+    let known = match told_sets(found, |_| true) {
+        SetCount { founded: 0, .. } => found.len(),
+        SetCount { formed, .. } => found.len().min(formed.into()),
+    };
+    if let Some(waiting) = too_few(&found[..known], nodes) {
+        return Ok(Decision::Wait(waiting));
+    }
+    let deployment = deployment(found)?;
+    let sets = count_sets(found, deployment)?;
+    let plan = resume(&found[..usize::from(sets.formed)], deployment, sets.founded)?;
+    if plan.maps.len() == found.len() {
+        return Ok(Decision::Start(plan));
+    }
+    // Where the arguments that were there have changed, what they add is no new pool.
+    for (set, position, identity) in identities(found) {
+        let (seat, found) = ((set, position), (identity.set, identity.position));
+        if identity.deployment == deployment && identity.is_of_formed_set() && seat != found {
+            return Err(Refusal::OtherSeat { seat, found });
+        }
+    }
+    for (set, steps) in (0..).map(SetIndex).zip(&plan.steps) {
+        let shown = steps.iter().filter(|step| matches!(step, Step::Open(_))).count();
+        let needed = Quorums::of(steps.len()).read;
+        if shown >= needed {
+            continue;
+        }
+        let at = usize::from(set.0);
+        let silent = unreached(found[at].iter().zip(&nodes[at]));
+        return match silent.is_empty() {
+            false => Ok(Decision::Wait(Waiting::Identities { set, shown, needed, nodes: silent })),
+            true => Err(Refusal::TooFewToAdd { set, shown, needed }),
+        };
+    }
+    form(found, nodes, here, Some(plan), &mut random)
+}
+
+/// Forms the sets behind those of `formed`, or all of a new deployment, once each of their drives is there
+/// and holds nothing.
+fn form(
+    found: &[Vec<Found>],
+    nodes: &[Vec<NodeIndex>],
+    here: NodeIndex,
+    formed: Option<Plan>,
+    random: &mut impl FnMut() -> u128,
+) -> Result<Decision, Refusal> {
+    let first = formed.as_ref().map_or(0, |plan| plan.maps.len());
+    let occasion = if formed.is_some() { Occasion::NewPool } else { Occasion::FirstStart };
+    let seats = found[first..].iter().flatten().zip(nodes[first..].iter().flatten());
+    let silent = unreached(seats);
+    for (set, position, place) in places(found).filter(|(set, _, _)| usize::from(set.0) >= first) {
+        let reason = match place {
+            Found::Unusable(reason) => reason.clone(),
+            Found::Ours(identity) if identity.is_of_formed_set() => format!(
+                "it contains a drive of deployment {}, set {}, position {}",
+                identity.deployment,
+                u32::from(identity.set.0) + 1,
+                identity.position.0
+            ),
+            Found::Blank | Found::Ours(_) | Found::Unreached => continue,
+        };
+        let node = nodes[usize::from(set.0)][usize::from(position.0)];
+        return match node == here {
+            // Who has not answered yet may have formed drives, and then these are not to be formed.
+            true if !silent.is_empty() => break,
+            true => Err(Refusal::NotAllBlank { occasion, set, position, reason }),
+            false => Ok(Decision::Wait(Waiting::Drive { occasion, set, position, node, reason })),
+        };
+    }
+    match silent.is_empty() {
+        false => Ok(Decision::Wait(Waiting::Nodes { occasion, nodes: silent })),
+        true if here != FOUNDER => Ok(Decision::Wait(Waiting::Founder(occasion))),
+        true => Ok(Decision::Form(with_new_sets(formed, &found[first..], random))),
+    }
+}
+
+/// A set of which less than R drives have shown themselves, while others still may. With R, the newest
+/// map among them is at least as new as any under which something was decided on those.
+fn too_few(found: &[Vec<Found>], nodes: &[Vec<NodeIndex>]) -> Option<Waiting> {
+    for ((drives, nodes), set) in found.iter().zip(nodes).zip(0u16..) {
+        let set = SetIndex(set);
+        let at_its_seat = |(drive, position): &(&Found, u8)| match drive {
+            Found::Ours(identity) => {
+                (identity.set, identity.position) == (set, DriveIndex(*position))
+                    && is_member(identity, newest_map(found, set, identity.deployment))
+            }
+            _ => false,
+        };
+        let shown = drives.iter().zip(0u8..).filter(at_its_seat).count();
+        let needed = Quorums::of(drives.len()).read;
+        let silent = unreached(drives.iter().zip(nodes));
+        if shown < needed && !silent.is_empty() {
+            return Some(Waiting::Identities { set, shown, needed, nodes: silent });
+        }
+    }
+    None
+}
+
+/// The newest map of a set that any of its drives shows.
+fn newest_map(found: &[Vec<Found>], set: SetIndex, deployment: DeploymentId) -> Option<&SetMap> {
+    identities(found)
+        .filter(|(_, _, identity)| identity.set == set && identity.deployment == deployment)
+        .map(|(_, _, identity)| &identity.map)
+        .max_by_key(|map| map.epoch)
+}
+
+/// Whether the map has the drive at the place that it says is its own.
+fn is_member(identity: &Identity, map: Option<&SetMap>) -> bool {
+    let member = map.and_then(|map| map.drives.get(usize::from(identity.position.0)));
+    member.is_some_and(|member| member.drive == identity.drive)
+}
+
+fn unreached<'a>(seats: impl Iterator<Item = (&'a Found, &'a NodeIndex)>) -> Vec<NodeIndex> {
+    let silent = seats.filter(|(found, _)| **found == Found::Unreached).map(|(_, node)| *node);
+    BTreeSet::from_iter(silent).into_iter().collect()
+}
+
+fn identities(found: &[Vec<Found>]) -> impl Iterator<Item = (SetIndex, DriveIndex, &Identity)> {
+    places(found).filter_map(|(set, position, found)| match found {
+        Found::Ours(identity) => Some((set, position, identity)),
+        Found::Blank | Found::Unusable(_) | Found::Unreached => None,
+    })
+}
+
+fn places(found: &[Vec<Found>]) -> impl Iterator<Item = (SetIndex, DriveIndex, &Found)> {
+    found.iter().zip(0u16..).flat_map(|(drives, set)| {
+        drives
+            .iter()
+            .zip(0u8..)
+            .map(move |(found, position)| (SetIndex(set), DriveIndex(position), found))
+    })
+}
+
+/// Adds a set for each of `new` to what is `formed`, or founds a deployment of them.
+fn with_new_sets(
+    formed: Option<Plan>,
+    new: &[Vec<Found>],
+    random: &mut impl FnMut() -> u128,
+) -> Plan {
+    let set = |drives: &Vec<Found>| drives.iter().map(|_| DriveId(random())).collect();
+    let sets: Vec<Vec<DriveId>> = new.iter().map(set).collect();
+    let mut plan = formed.unwrap_or_else(|| Plan {
+        deployment: DeploymentId(random()),
+        founded_sets: count(new.len()),
+        forms: None,
+        maps: Vec::new(),
+        steps: Vec::new(),
+    });
+    plan.forms = Some(SetIndex(count(plan.maps.len())));
+    // Logs bring their slots along, so no set is behind one whose keys it takes over.
+    let generation = plan.maps.iter().map(|map| turned(map.generation)).max().unwrap_or(0);
+    for ids in sets {
+        let drives = ids.iter().map(|&drive| Member { drive, voting: true }).collect();
+        plan.maps.push(SetMap { epoch: Epoch(1), generation, drives });
+        plan.steps.push(ids.into_iter().map(Step::Found).collect());
+    }
+    plan
+}
+
+fn count(sets: usize) -> u16 {
+    u16::try_from(sets).expect("fewer than 2^16 sets")
+}
+
+/// The most that formed drives of these deployments know. A drive proves its own set and those before it.
+fn told_sets(found: &[Vec<Found>], of: impl Fn(DeploymentId) -> bool) -> SetCount {
+    let mut told = SetCount::default();
+    for (_, _, identity) in identities(found) {
+        if identity.is_of_formed_set() && of(identity.deployment) {
+            told.founded = told.founded.max(identity.sets.founded);
+            told.formed =
+                told.formed.max(identity.sets.formed).max(identity.set.0.saturating_add(1));
+        }
+    }
+    told
+}
+
+/// How many sets the deployment has, if the command line can be that of its drives.
+fn count_sets(found: &[Vec<Found>], deployment: DeploymentId) -> Result<SetCount, Refusal> {
+    let told = told_sets(found, |of| of == deployment);
+    if usize::from(told.formed) > found.len() {
+        return Err(Refusal::FewerSets { formed: told.formed, given: found.len() });
+    }
+    let own = || identities(found).filter(|(_, _, identity)| identity.deployment == deployment);
+    for (drives, set) in found.iter().zip((0..).map(SetIndex)) {
+        let formed = || own().filter(|(_, _, identity)| identity.is_of_formed_set());
+        let here = || formed().filter(|(seat, _, _)| *seat == set).map(|(_, _, of)| of.set);
+        let most = |other: &SetIndex| 2 * here().filter(|set| set == other).count() > drives.len();
+        if let Some(found) = here().find(|other| *other != set && most(other)) {
+            return Err(Refusal::OtherOrder { set, found });
+        }
+    }
+    if told.founded > 0 {
+        return Ok(told);
+    }
+    // Formatted when nothing could be added yet.
+    let sets = count(found.len());
+    let unknown = (0..sets).map(SetIndex).find(|set| !own().any(|(_, _, of)| of.set == *set));
+    match unknown {
+        Some(set) => Err(Refusal::Uncounted { set }),
+        None => Ok(SetCount { founded: sets, formed: sets }),
+    }
+}
+
+/// How the drives of formed sets are opened.
+fn resume(
+    found: &[Vec<Found>],
+    deployment: DeploymentId,
+    founded_sets: u16,
+) -> Result<Plan, Refusal> {
+    let mut maps = Vec::new();
+    let mut steps = Vec::new();
+    for (drives, set) in found.iter().zip(0u16..).map(|(drives, set)| (drives, SetIndex(set))) {
+        let map = match newest_map(found, set, deployment) {
+            Some(map) if map.drives.len() != drives.len() => {
+                let (formatted, given) = (map.drives.len(), drives.len());
+                return Err(Refusal::OtherSetSize { set, formatted, given });
+            }
+            Some(map) => map.clone(),
+            // No drive of this set is here: nothing is known, and nothing may be formatted.
+            None => {
+                let nobody = Member { drive: DriveId::default(), voting: true };
+                SetMap { epoch: Epoch(0), generation: 0, drives: vec![nobody; drives.len()] }
+            }
+        };
+        let step = |(position, found): (u8, &Found)| {
+            step((deployment, set, DriveIndex(position)), found, &map)
+        };
+        steps.push((0u8..).zip(drives).map(step).collect());
+        maps.push(map);
+    }
+    Ok(Plan { deployment, founded_sets, forms: None, maps, steps })
+}
+
+/// The deployment of the formed drives. Where there are several, the one that has most seats of each of its
+/// sets: the others' drives are strays.
+fn deployment(found: &[Vec<Found>]) -> Result<DeploymentId, Refusal> {
+    let formed = identities(found).filter(|(_, _, identity)| identity.is_of_formed_set());
+    let all: BTreeSet<DeploymentId> = formed.map(|(_, _, i)| i.deployment).collect();
+    let has_most = |deployment: &DeploymentId| {
+        let sets = told_sets(found, |of| of == *deployment).formed;
+        found.iter().zip(0..sets).all(|(drives, set)| {
+            let own = identities(found).filter(|(seat, _, identity)| {
+                seat.0 == set && identity.deployment == *deployment && !identity.forming
+            });
+            2 * own.count() > drives.len()
+        })
+    };
+    let mut deployments = all.iter();
+    match (deployments.next(), deployments.next()) {
+        (Some(only), None) => Ok(*only),
+        (Some(&one), Some(&other)) => {
+            let chosen = all.iter().find(|deployment| has_most(deployment));
+            chosen.copied().ok_or(Refusal::SeveralDeployments { one, other })
+        }
+        (None, _) => unreachable!("a formed drive was found"),
+    }
+}
+
+type Seat = (DeploymentId, SetIndex, DriveIndex);
+
+/// Describes each drive that [`arrangement`] could not assign to its position: where it is and
+/// where it belongs, using `names`.
+pub fn misplaced(found: &[Vec<Found>], plan: &Plan, names: &[Vec<String>]) -> Vec<String> {
+    let name = |set: SetIndex, position: DriveIndex| {
+        names.get(usize::from(set.0))?.get(usize::from(position.0))
+    };
+    let told = identities(found).filter_map(|(set, position, identity)| {
+        let (here, home) = (name(set, position)?, name(identity.set, identity.position)?);
+        let is_own = identity.deployment == plan.deployment && identity.is_of_formed_set();
+        (is_own && here != home).then(|| format!("{here} belongs where {home} is"))
+    });
+    told.collect()
+}
+
+fn step((deployment, set, position): Seat, found: &Found, map: &SetMap) -> Step {
+    match found {
+        Found::Unreached => Step::Leave,
+        Found::Unusable(reason) => Step::Refuse(reason.clone()),
+        Found::Blank if map.epoch == Epoch(0) => Step::Refuse(format!(
+            "all drives of set {} are missing, so this empty drive cannot be healed and is not \
+             formatted. Put the drives of the set back",
+            set.0 + 1
+        )),
+        Found::Blank => Step::Join,
+        Found::Ours(identity) if identity.deployment != deployment => Step::Refuse(format!(
+            "this drive belongs to deployment {}, but this deployment is {deployment}. Put the \
+             right drive here, or replace this one with an empty drive to have it healed",
+            identity.deployment
+        )),
+        Found::Ours(identity) if (identity.set, identity.position) != (set, position) => {
+            Step::Refuse(format!(
+                "this drive belongs to set {}, position {}, but its path is for set {}, \
+                 position {}. Move it to the node that has its position, or remove it if that \
+                 position already has a drive",
+                u32::from(identity.set.0) + 1,
+                identity.position.0,
+                set.0 + 1,
+                position.0
+            ))
+        }
+        Found::Ours(identity) => {
+            let member = map.drives[usize::from(position.0)];
+            if member.drive == identity.drive { Step::Open(identity.drive) } else { Step::Join }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,202 @@
+//! Each core's snapshot of the state of all erasure sets, refreshed every second, and the health
+//! checks based on it.
+//!
+//! One core polls all drives ([`probe`]) and sends the result to the others. [`state`] interprets
+//! the responses.
+
+mod backlog;
+mod maintenance;
+mod probe;
+pub mod progress;
+mod state;
+mod state_log;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use basalt_engine::runtime::post::{Inlet, Outbox, outbox};
+use basalt_engine::runtime::{CoreId, GlommioRuntime};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::Store;
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, WeakShared, join_all};
+
+use crate::layout::Places;
+use crate::peers::nodes::Nodes;
+use backlog::Backlog;
+use maintenance::Obstacle;
+use progress::Works;
+use state_log::Redundancy;
+
+pub use state::{DriveState, SetState, State};
+
+const REFRESH: Duration = Duration::from_secs(1);
+
+/// Looks that wait for a core; it needs the last one only.
+const QUEUE_LOOKS: usize = 4;
+
+/// The state of all erasure sets at the last poll.
+pub type Look = Arc<Vec<SetState>>;
+
+type Check = WeakShared<LocalBoxFuture<'static, Result<(), Obstacle>>>;
+
+pub fn queues(cores: u16) -> (Outbox<Look>, Vec<Inlet<Look>>) {
+    outbox(cores, QUEUE_LOOKS)
+}
+
+#[derive(Clone)]
+pub struct Overview {
+    sets: Rc<RefCell<Look>>,
+    /// The maintenance check that runs on this core.
+    check: Rc<RefCell<Option<Check>>>,
+    pub places: Rc<Places>,
+    pub nodes: Nodes,
+}
+
+impl Overview {
+    /// Nothing is known before the first look.
+    pub fn new(
+        runtime: &GlommioRuntime,
+        places: Rc<Places>,
+        nodes: Nodes,
+        looks: Inlet<Look>,
+    ) -> Self {
+        let overview = Self { sets: Rc::default(), check: Rc::default(), places, nodes };
+        let sets = overview.sets.clone();
+        looks.attach(runtime, move |fresh| drop(sets.replace(fresh)));
+        overview
+    }
+
+    /// Looks for as long as the core runs, logs changes of state, and sends each look to every core.
+    pub async fn watch(
+        self,
+        runtime: GlommioRuntime,
+        store: Store,
+        looks: Outbox<Look>,
+        cores: u16,
+    ) {
+        let mut redundancy = Redundancy::new(self.places.clone());
+        let mut backlogs: Vec<Backlog> = store.sets().map(|_| Backlog::new()).collect();
+        let (mut looked, mut works) = (runtime.now(), vec![Works::new(); store.sets().count()]);
+        loop {
+            let sets = store.sets().zip(&mut backlogs);
+            let fresh = sets.map(|(set, backlog)| probe::look(&store, &self.places, set, backlog));
+            let mut fresh = join_all(fresh).await;
+            let elapsed = runtime.now().since(std::mem::replace(&mut looked, runtime.now()));
+            for (set, works) in fresh.iter_mut().zip(&mut works) {
+                *works = progress::look(std::mem::take(works), set, elapsed, runtime.wall());
+                set.works.clone_from(works);
+                progress::tell(set, &self.places, elapsed);
+            }
+            let fresh = Arc::new(fresh);
+            redundancy.see(&fresh);
+            for core in 0..cores {
+                // A core that is so far behind hears the next one.
+                let _ = looks.post(CoreId(core), Arc::clone(&fresh));
+            }
+            runtime.sleep(REFRESH).await;
+        }
+    }
+
+    /// Only the maintenance check asks drives; the other answers come from the last look.
+    pub async fn health(&self, store: &Store, question: Health) -> HealthAnswer {
+        let mut answer = self.look(|sets| health(sets, &self.places, question));
+        if question == Health::ClusterWithoutNode
+            && let Err(obstacle) = self.check_maintenance(store).await
+        {
+            answer.is_good = false;
+            answer.headers.push(("x-basalt-maintenance", obstacle.to_string()));
+        }
+        answer
+    }
+
+    /// The question needs no credentials, so callers that overlap share one check.
+    async fn check_maintenance(&self, store: &Store) -> Result<(), Obstacle> {
+        let running = self.check.borrow().as_ref().and_then(WeakShared::upgrade);
+        let check = running.unwrap_or_else(|| {
+            let (store, places, slot) = (store.clone(), self.places.clone(), self.check.clone());
+            let check = async move {
+                let verdict = maintenance::check(&store, &places).await;
+                slot.take();
+                verdict
+            };
+            let check = check.boxed_local().shared();
+            self.check.replace(check.downgrade());
+            check
+        });
+        check.await
+    }
+
+    /// Shows the sets, as they were when last asked.
+    pub fn look<T>(&self, look: impl FnOnce(&[SetState]) -> T) -> T {
+        look(&self.sets.borrow())
+    }
+}
+
+/// What the last look says. A node that may be stopped has to pass [`maintenance::check`] as well.
+fn health(sets: &[SetState], places: &Places, question: Health) -> HealthAnswer {
+    let state = State::of_all(sets);
+    let is_good = match question {
+        Health::Live => true,
+        Health::Ready => !sets.is_empty(),
+        Health::Cluster | Health::ClusterWithoutNode => state.can_write(),
+        Health::ClusterRead => state.can_read(),
+    };
+    let most = |number: fn(&SetState) -> usize| {
+        sets.iter().map(number).max().unwrap_or_default().to_string()
+    };
+    let mut headers = Vec::new();
+    match question {
+        Health::Live => return HealthAnswer { is_good, headers },
+        Health::Ready => {
+            if !is_good {
+                headers.push(("x-minio-server-status", "offline".to_owned()));
+            }
+        }
+        Health::Cluster | Health::ClusterWithoutNode => {
+            headers.push(("x-minio-write-quorum", most(SetState::write_quorum)));
+            let defaults = places.has_default_classes().to_string();
+            headers.push(("x-minio-storage-class-defaults", defaults));
+        }
+        Health::ClusterRead => {
+            headers.push(("x-minio-read-quorum", most(SetState::read_quorum)));
+        }
+    }
+    headers.push(("x-basalt-state", state.name().to_owned()));
+    let healing: usize = sets.iter().map(SetState::healing).sum();
+    if healing > 0 {
+        headers.push(("x-minio-healing-drives", healing.to_string()));
+    }
+    HealthAnswer { is_good, headers }
+}
+
+#[cfg(test)]
+mod tests;
+
+/// The kind of health check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// The process serves.
+    Live,
+    /// It can take requests.
+    Ready,
+    /// Every set can be written.
+    Cluster,
+    /// Every set can be written, and every object read, without this node.
+    ClusterWithoutNode,
+    /// Every set can be read.
+    ClusterRead,
+}
+
+/// The result of a health check.
+#[derive(Clone, Debug, Default)]
+pub struct HealthAnswer {
+    pub is_good: bool,
+    /// What monitoring reads, by header.
+    pub headers: Vec<(&'static str, String)>,
+}

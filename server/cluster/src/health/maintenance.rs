@@ -1,0 +1,140 @@
+//! Decides whether this node may be stopped: `/minio/health/cluster?maintenance=true`.
+//!
+//! Every set has to keep its read and write quorum without this node's drives. That covers settled objects of class
+//! STANDARD, which have all their shards. Any other acknowledged version is unsettled on one of the voting drives
+//! that remain, because a read quorum meets every write quorum. The shards of these versions are counted one by one.
+//! The work is bounded by [`UNSETTLED_MAX`] keys for each set and by [`DEADLINE`]; beyond either, the node has to stay.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{Key, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::Store;
+use basalt_store::redundancy::{UNSETTLED_MAX, Unsettled};
+use futures_util::future::{Either, select};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+
+use super::probe;
+use super::state::{DriveState, SetState};
+use crate::layout::Places;
+
+const DEADLINE: Duration = Duration::from_secs(10);
+/// In this time a write in flight usually gets its remaining shards.
+const PAUSE: Duration = Duration::from_millis(250);
+/// How often a key is checked before it counts as an obstacle.
+const ATTEMPTS: u32 = 4;
+const SETS_AT_ONCE: usize = 4;
+const KEYS_AT_ONCE: usize = 16;
+
+/// Why the node has to stay.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("this is the only node")]
+    OnlyNode,
+    #[error("set {} has no write quorum without this node", .0.0 + 1)]
+    Quorum(SetIndex),
+    #[error("objects of set {} are pending heal and need this node's drives", .0.0 + 1)]
+    Shards(SetIndex),
+    #[error("set {} has more than {} objects pending heal, too many to check", .0.0 + 1, UNSETTLED_MAX)]
+    TooMany(SetIndex),
+    #[error("the drives of set {} did not answer the check", .0.0 + 1)]
+    NoAnswer(SetIndex),
+    #[error("the check did not finish within {} s", DEADLINE.as_secs())]
+    Timeout,
+}
+
+pub(super) async fn check(store: &Store, places: &Places) -> Result<(), Obstacle> {
+    if places.nodes.len() == 1 {
+        return Err(Obstacle::OnlyNode);
+    }
+    let sets = stream::iter(store.sets()).map(Ok);
+    let checks = sets.try_for_each_concurrent(SETS_AT_ONCE, |set| check_set(store, places, set));
+    match select(pin!(checks), pin!(store.runtime().sleep(DEADLINE))).await {
+        Either::Left((verdict, _)) => verdict,
+        Either::Right(_) => Err(Obstacle::Timeout),
+    }
+}
+
+async fn check_set(store: &Store, places: &Places, set: SetIndex) -> Result<(), Obstacle> {
+    // The last look may be older than the stop of the previous node.
+    let state = probe::drives(store, places, set).await;
+    let remaining = drives_to_check(&state, drives_here(places, set))?;
+    let unsettled = async || match store.unsettled(set, remaining).await {
+        Unsettled::Keys(keys) => Ok(keys),
+        Unsettled::TooMany => Err(Obstacle::TooMany(set)),
+        Unsettled::NoAnswer => Err(Obstacle::NoAnswer(set)),
+    };
+    let mut keys = unsettled().await?;
+    if keys.is_empty() {
+        return Ok(());
+    }
+    // Most of these are writes in flight, which need no check once they are settled.
+    store.runtime().sleep(PAUSE).await;
+    let still = unsettled().await?;
+    keys.retain(|key, _| still.contains_key(key));
+    let keys = stream::iter(keys.keys()).map(Ok);
+    keys.try_for_each_concurrent(KEYS_AT_ONCE, |key| check_key(store, places, set, key)).await
+}
+
+/// The drives whose unsettled keys have to be checked before `stopping` go offline.
+fn drives_to_check(state: &SetState, stopping: DriveSet) -> Result<DriveSet, Obstacle> {
+    // A drive with unreadable index pages may lack any key.
+    if !state.state_without(stopping | state.with(DriveState::PartlyDamaged)).can_write() {
+        return Err(Obstacle::Quorum(state.set));
+    }
+    match stopping.is_subset(state.with(DriveState::Offline)) {
+        true => Ok(DriveSet::EMPTY),
+        false => Ok(state.with(DriveState::Voting) - stopping),
+    }
+}
+
+async fn check_key(
+    store: &Store,
+    places: &Places,
+    set: SetIndex,
+    key: &Key,
+) -> Result<(), Obstacle> {
+    let mut attempts = 1;
+    loop {
+        let obstacle = match store.depends_on(set, key, |set| drives_here(places, set)).await {
+            Ok(false) => return Ok(()),
+            Ok(true) => Obstacle::Shards(set),
+            Err(_) => Obstacle::NoAnswer(set),
+        };
+        if attempts == ATTEMPTS {
+            return Err(obstacle);
+        }
+        attempts += 1;
+        store.runtime().sleep(PAUSE).await;
+    }
+}
+
+fn drives_here(places: &Places, set: SetIndex) -> DriveSet {
+    let all = DriveSet::all(places.seats[usize::from(set.0)].len()).iter();
+    all.filter(|position| places.seat(set, *position).node == places.this).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::units::DriveIndex;
+
+    use super::*;
+    use crate::health::testing::drawn;
+
+    #[test]
+    fn only_drives_that_serve_count_towards_the_remaining_quorum() {
+        let remaining = |drives| {
+            drives_to_check(&drawn(drives), DriveSet::one(DriveIndex(0))).map(DriveSet::len)
+        };
+        assert_eq!(remaining("vvvv"), Ok(3));
+        assert_eq!(remaining("vvvh"), Ok(2));
+        assert_eq!(remaining("dvvv"), Ok(3), "a damaged drive still serves its shards");
+        assert_eq!(remaining("-vvv"), Ok(0), "stopping an offline drive changes nothing");
+        for drives in ["vvv-", "vvvd", "vvvj", "vvhh"] {
+            assert_eq!(remaining(drives), Err(Obstacle::Quorum(SetIndex(0))), "{drives}");
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Asks the drives of one set for what [`SetState`] is decided from. A drive that has not answered within a second
+//! counts as offline.
+
+use std::pin::pin;
+
+use basalt_engine::Error;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::SetIndex;
+use basalt_net::mailbox::Mailbox;
+use basalt_store::Store;
+use basalt_store::redundancy::{UNSETTLED_MAX, Unsettled};
+use basalt_store::repair::membership::map_key;
+use futures_util::future::{Either, join, select};
+
+use super::backlog::Backlog;
+use super::state::{Answers, SetState};
+use crate::layout::Places;
+use crate::supervisor::liveness;
+
+/// How long drives may take to answer: a second in which the core listens.
+const PATIENCE_NAPS: u32 = 4;
+
+/// The drives of a set as they are now, without regard to objects pending heal.
+pub(super) async fn drives(store: &Store, places: &Places, set: SetIndex) -> SetState {
+    let all = DriveSet::all(store.mailbox().drive_count(set));
+    // A node that is silent right now may speak, and its drives answer, before the second is over.
+    let ask = |request: Request| {
+        store.mailbox().insist(set, all.iter().map(|drive| (drive, request.clone())).collect())
+    };
+    let mut statuses = ask(Request::Status);
+    // The probe reads nothing, and only a drive that serves requests answers it.
+    let mut probes = ask(Request::Holds { payloads: Vec::new() });
+    let mut answers = Answers::default();
+    let Answers { statuses: reported, serving, refusing, failing, .. } = &mut answers;
+    let collect_statuses = async {
+        while let Some((drive, reply)) = statuses.next().await {
+            if let Reply::Status(status) = reply {
+                reported.push((drive, *status));
+            }
+        }
+    };
+    let collect_probes = async {
+        while let Some((drive, reply)) = probes.next().await {
+            match reply {
+                Reply::Holds(_) => serving.insert(drive),
+                Reply::Failed(Error::Unavailable { .. }) => refusing.insert(drive),
+                _ => failing.insert(drive),
+            }
+        }
+    };
+    within_patience(store.runtime(), join(collect_statuses, collect_probes)).await;
+    if all.len() == 1 && answers.failing == all {
+        let mut digest = ask(Request::Digest { key: map_key(set), payload: false });
+        let collect_digest = async {
+            if let Some((drive, Reply::Digest(_))) = digest.next().await {
+                answers.read_only.insert(drive);
+            }
+        };
+        within_patience(store.runtime(), collect_digest).await;
+    }
+    let parity = usize::from(places.parity(usize::from(set.0)).standard);
+    SetState::new(set, parity, &store.map(set), answers)
+}
+
+/// As [`drives`], and whether objects are pending heal. `backlog` carries that from look to look.
+pub(super) async fn look(
+    store: &Store,
+    places: &Places,
+    set: SetIndex,
+    backlog: &mut Backlog,
+) -> SetState {
+    let mut state = drives(store, places, set).await;
+    let (clock, all) = (store.runtime(), DriveSet::all(state.quorums.drives));
+    let most = state.drives.iter().map(|(_, status)| status.unsettled).max().unwrap_or_default();
+    if backlog.see_drives(state.voting() == all.len(), most > 0, clock.now()) {
+        let sample = match most > UNSETTLED_MAX as u64 {
+            true => Some(Unsettled::TooMany),
+            false => within_patience(clock, store.unsettled(set, all)).await,
+        };
+        backlog.see_sample(sample.unwrap_or(Unsettled::NoAnswer), clock.now());
+    }
+    state.has_backlog = backlog.exists();
+    state
+}
+
+async fn within_patience<T>(clock: &impl Runtime, work: impl Future<Output = T>) -> Option<T> {
+    match select(pin!(work), pin!(liveness::listen(clock, PATIENCE_NAPS))).await {
+        Either::Left((done, _)) => Some(done),
+        Either::Right(_) => None,
+    }
+}

@@ -1,0 +1,169 @@
+//! The state of a set and the maintenance check, over simulated drives.
+
+use std::cell::Cell;
+
+use basalt_engine::seam::Spawn;
+use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_net::node::NodeIndex;
+use basalt_store::redundancy::UNSETTLED_MAX;
+use basalt_store::testing::{TestStore, WALL_START_MS, settle_all};
+
+use super::testing::{self, damage_shard, drawn, put, put_sized};
+use super::*;
+use super::{maintenance, probe};
+use crate::layout::testing::places;
+use crate::workers::healing::heal_forever;
+use crate::workers::maintenance::Seats;
+
+const SET: SetIndex = SetIndex(0);
+
+type SimStore = Store;
+
+/// Runs a test on four nodes of one drive each, with one bucket.
+fn simulate(test: impl AsyncFnOnce(SimStore) + 'static) {
+    let world = TestStore::new(1, WALL_START_MS);
+    let store = world.store.clone();
+    world.simulation.block_on(&world.runtime, async move {
+        store.create_bucket("bucket").await.expect("created");
+        test(store).await;
+    });
+}
+
+fn take_offline(store: &SimStore, drives: &[u8]) {
+    store.test_mailbox().off.replace(drives.iter().copied().map(DriveIndex).collect());
+}
+
+async fn may_stop(store: &SimStore, node: u16) -> Result<(), Obstacle> {
+    let mut places = places(4);
+    places.this = NodeIndex(node);
+    maintenance::check(store, &places).await
+}
+
+/// Keeps writes in flight for as long as the simulation runs; counts those that ended.
+fn start_writers(store: &SimStore) -> Rc<Cell<usize>> {
+    store.test_mailbox().way.set(Duration::from_millis(50));
+    let written = Rc::new(Cell::new(0));
+    for writer in 0..8 {
+        let (store, written) = (store.clone(), written.clone());
+        store.runtime().clone().spawn(async move {
+            for number in 0.. {
+                // Half of the writers overwrite one key again and again.
+                let key = format!("load/{writer}/{}", number * (writer % 2));
+                put_sized(&store, "bucket", &key, [100, 20_000][writer / 4]).await;
+                written.update(|written| written + 1);
+            }
+        });
+    }
+    written
+}
+
+/// The states of a look each second.
+async fn states(store: &SimStore, backlog: &mut Backlog, looks: usize) -> Vec<State> {
+    let mut states = Vec::new();
+    for _ in 0..looks {
+        states.push(probe::look(store, &places(4), SET, backlog).await.state());
+        store.runtime().sleep(REFRESH).await;
+    }
+    states
+}
+
+#[test]
+fn the_endpoints_answer_by_the_state() {
+    for (drives, state, writes, reads) in [
+        ("vvvv", "healthy", true, true),
+        ("vvvd", "degraded", true, true),
+        ("vvdd", "read-only", false, true),
+        ("vhhh", "unavailable", false, false),
+    ] {
+        let ask = |question| health(&[drawn("vvvv"), drawn(drives)], &places(4), question);
+        assert_eq!(ask(Health::Cluster).is_good, writes, "{drives}");
+        assert_eq!(ask(Health::ClusterRead).is_good, reads, "{drives}");
+        assert!(ask(Health::Ready).is_good && ask(Health::Live).is_good);
+        assert!(ask(Health::Cluster).headers.contains(&("x-basalt-state", state.to_owned())));
+    }
+    for question in [Health::Ready, Health::Cluster, Health::ClusterWithoutNode] {
+        assert!(!health(&[], &places(4), question).is_good, "nothing is known yet");
+    }
+    let wide = SetState::new(SET, 4, &testing::answers(0, 16, &[], &[]).0, Default::default());
+    let headers = health(&[wide], &places(1), Health::ClusterRead).headers;
+    assert!(headers.contains(&("x-minio-read-quorum", "12".to_owned())));
+}
+
+#[test]
+fn a_set_is_degraded_from_the_loss_of_a_drive_until_its_objects_are_healed() {
+    simulate(async |store| {
+        let mut backlog = Backlog::new();
+        assert_eq!(states(&store, &mut backlog, 1).await, [State::Healthy]);
+        take_offline(&store, &[3]);
+        put(&store, "bucket", "missed").await;
+        assert_eq!(states(&store, &mut backlog, 1).await, [State::Degraded]);
+        take_offline(&store, &[2, 3]);
+        assert_eq!(states(&store, &mut backlog, 1).await, [State::ReadOnly]);
+        take_offline(&store, &[]);
+        assert_eq!(states(&store, &mut backlog, 30).await, [State::Degraded; 30]);
+        let restarted = states(&store, &mut Backlog::new(), 1).await;
+        assert_eq!(restarted, [State::Degraded], "a node that has just started knows it too");
+        settle_all(&store).await;
+        store.runtime().sleep(REFRESH).await;
+        assert_eq!(states(&store, &mut backlog, 1).await, [State::Healthy]);
+    });
+}
+
+#[test]
+fn a_healthy_set_stays_healthy_under_load_and_any_node_may_stop() {
+    simulate(async |store| {
+        let mut backlog = Backlog::new();
+        assert_eq!(states(&store, &mut backlog, 1).await, [State::Healthy]);
+        store.runtime().spawn(heal_forever(store.for_records(), SET, Seats::all_here(4)));
+        let written = start_writers(&store);
+        assert_eq!(states(&store, &mut backlog, 20).await, [State::Healthy; 20]);
+        for node in (0..4).cycle().take(12) {
+            assert_eq!(may_stop(&store, node).await, Ok(()));
+        }
+        assert!(written.get() > 100);
+    });
+}
+
+#[test]
+fn a_node_stays_while_an_object_needs_its_shard() {
+    simulate(async |store| {
+        take_offline(&store, &[3]);
+        put(&store, "bucket", "key").await;
+        assert_eq!(may_stop(&store, 0).await, Err(Obstacle::Quorum(SET)));
+        take_offline(&store, &[]);
+        assert_eq!(may_stop(&store, 0).await, Ok(()), "drives 1 and 2 have enough shards");
+        damage_shard(&store, "bucket", "key", DriveIndex(2)).await;
+        for (node, verdict) in (0..).zip([false, false, true, true]) {
+            let expected = if verdict { Ok(()) } else { Err(Obstacle::Shards(SET)) };
+            assert_eq!(may_stop(&store, node).await, expected, "node {node}");
+        }
+        settle_all(&store).await;
+        assert_eq!(may_stop(&store, 0).await, Ok(()));
+    });
+}
+
+#[test]
+fn an_unrecoverable_object_does_not_block_maintenance() {
+    simulate(async |store| {
+        put(&store, "bucket", "key").await;
+        for drive in 1..4 {
+            damage_shard(&store, "bucket", "key", DriveIndex(drive)).await;
+        }
+        assert_eq!(may_stop(&store, 0).await, Ok(()));
+    });
+}
+
+#[test]
+fn a_node_stays_when_the_check_cannot_tell() {
+    simulate(async |store| {
+        assert_eq!(maintenance::check(&store, &places(1)).await, Err(Obstacle::OnlyNode));
+        assert_eq!(maintenance::check(&store, &places(2)).await, Err(Obstacle::Quorum(SET)));
+        take_offline(&store, &[3]);
+        for number in 0..=UNSETTLED_MAX {
+            put_sized(&store, "bucket", &number.to_string(), 1).await;
+        }
+        assert_eq!(may_stop(&store, 3).await, Ok(()), "its drive is offline already");
+        take_offline(&store, &[]);
+        assert_eq!(may_stop(&store, 0).await, Err(Obstacle::TooMany(SET)));
+    });
+}

@@ -1,0 +1,176 @@
+//! The deployment's nodes, pools and drives under the names that operators use. Only the parity for
+//! new writes changes while a node runs.
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+
+use basalt_config::topology::node_address::NodeAddress;
+use basalt_config::topology::storage_class::StorageClasses;
+use basalt_engine::units::{DriveIndex, SetIndex};
+use basalt_net::node::NodeIndex;
+use basalt_store::store::ClassParity;
+
+#[derive(Clone, Debug)]
+pub struct Places {
+    /// At least one.
+    pub nodes: Vec<NodePlace>,
+    pub this: NodeIndex,
+    /// By set, then by position.
+    pub seats: Vec<Vec<SeatPlace>>,
+    pub pools: Vec<PoolPlace>,
+    /// Of each pool, as the operator wrote it.
+    pub arguments: Vec<String>,
+    /// By set, of what is written from now on. It alone may change.
+    pub parity: RefCell<Vec<ClassParity>>,
+}
+
+#[derive(Clone, Debug)]
+pub struct NodePlace {
+    /// Host and port.
+    pub endpoint: String,
+    pub scheme: &'static str,
+}
+
+#[derive(Clone, Debug)]
+pub struct SeatPlace {
+    pub node: NodeIndex,
+    /// A path; of several nodes a URL.
+    pub name: String,
+    pub path: String,
+}
+
+/// Consecutive sets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PoolPlace {
+    pub first_set: usize,
+    pub sets: usize,
+    /// Drives of each set.
+    pub drives: usize,
+}
+
+impl Places {
+    pub fn parity(&self, set: usize) -> ClassParity {
+        self.parity.borrow()[set]
+    }
+
+    pub fn set_parity(&self, parity: Vec<ClassParity>) {
+        self.parity.replace(parity);
+    }
+
+    /// Whether every set has the parity that its size gives by default.
+    pub(crate) fn has_default_classes(&self) -> bool {
+        let by_default = |drives: usize| StorageClasses::default().on_set(drives).ok();
+        let parity = self.parity.borrow();
+        let mut sets = self.seats.iter().zip(&*parity);
+        sets.all(|(seats, parity)| by_default(seats.len()) == Some(*parity))
+    }
+
+    pub fn seat(&self, set: SetIndex, position: DriveIndex) -> &SeatPlace {
+        &self.seats[usize::from(set.0)][usize::from(position.0)]
+    }
+
+    /// The pool of a set, and the set's number there.
+    pub fn pool_of(&self, set: SetIndex) -> (usize, usize) {
+        let set = usize::from(set.0);
+        let pool = self.pools.partition_point(|pool| pool.first_set <= set) - 1;
+        (pool, set - self.pools[pool].first_set)
+    }
+
+    /// The number of drives of a node, or of the deployment.
+    pub fn count(&self, of: Option<NodeIndex>) -> usize {
+        let is_meant = |seat: &&SeatPlace| of.is_none_or(|node| seat.node == node);
+        self.seats.iter().flatten().filter(is_meant).count()
+    }
+
+    pub fn endpoint(&self, node: NodeIndex) -> &str {
+        &self.nodes[usize::from(node.0)].endpoint
+    }
+
+    pub fn all_nodes(&self) -> impl Iterator<Item = NodeIndex> + use<> {
+        let nodes = u16::try_from(self.nodes.len()).expect("fewer than 2^16 nodes");
+        (0..nodes).map(NodeIndex)
+    }
+}
+
+pub fn pools(pool_sets: &[usize], seats: &[Vec<SeatPlace>]) -> Vec<PoolPlace> {
+    let mut first_set = 0;
+    let pool = |&sets: &usize| {
+        let pool = PoolPlace { first_set, sets, drives: seats[first_set].len() };
+        first_set += sets;
+        pool
+    };
+    let pools = pool_sets.iter().map(pool).collect();
+    assert_eq!(first_set, seats.len(), "every set is in a pool");
+    pools
+}
+
+impl NodePlace {
+    pub fn of(address: &NodeAddress) -> Self {
+        let scheme = address.scheme.name();
+        let url = address.to_string();
+        let (_, endpoint) = url.split_once("://").expect("a URL");
+        Self { endpoint: endpoint.to_owned(), scheme }
+    }
+}
+
+/// An address to connect to, of one to listen at.
+pub fn reachable(address: SocketAddr) -> String {
+    match address.ip().is_unspecified() {
+        true => format!("localhost:{}", address.port()),
+        false => address.to_string(),
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+pub mod testing {
+    use super::*;
+
+    /// Two pools of one and two sets of four drives, spread over nodes in turn; here is node 0.
+    pub fn places(nodes: u16) -> Places {
+        let seat = |set: usize, position: u16| {
+            let node = NodeIndex(position % nodes);
+            let path = format!("/s{set}/d{position}");
+            let name = match nodes {
+                1 => path.clone(),
+                _ => format!("http://n{}:9000{path}", node.0),
+            };
+            SeatPlace { node, name, path }
+        };
+        let seats: Vec<Vec<SeatPlace>> =
+            (0..3).map(|set| (0..4).map(|position| seat(set, position)).collect()).collect();
+        let node = |node| NodePlace { endpoint: format!("n{node}:9000"), scheme: "http" };
+        Places {
+            nodes: (0..nodes).map(node).collect(),
+            this: NodeIndex(0),
+            pools: pools(&[1, 2], &seats),
+            arguments: vec!["/s0/d{0...3}".to_owned(), "/s{1...2}/d{0...3}".to_owned()],
+            seats,
+            parity: RefCell::new(vec![ClassParity { standard: 2, reduced_redundancy: 1 }; 3]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    use super::testing;
+    use super::*;
+
+    #[test]
+    fn sets_are_found_in_their_pools() {
+        let places = testing::places(2);
+        let of = |set| places.pool_of(SetIndex(set));
+        assert_eq!([of(0), of(1), of(2)], [(0, 0), (1, 0), (1, 1)]);
+        assert_eq!(places.pools[1], PoolPlace { first_set: 1, sets: 2, drives: 4 });
+        assert_eq!((places.count(None), places.count(Some(NodeIndex(1)))), (12, 6));
+        assert_eq!(places.endpoint(NodeIndex(1)), "n1:9000");
+    }
+
+    #[test]
+    fn an_address_of_everywhere_is_told_as_one_to_connect_to() {
+        assert_eq!(reachable((Ipv4Addr::UNSPECIFIED, 9000).into()), "localhost:9000");
+        assert_eq!(reachable((Ipv6Addr::UNSPECIFIED, 9000).into()), "localhost:9000");
+        assert_eq!(reachable(([10, 0, 0, 1], 80).into()), "10.0.0.1:80");
+    }
+}

@@ -1,0 +1,108 @@
+//! One core's view of the deployment's nodes: their connection state and the status that they
+//! report to admin calls.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::seam::{Clock, Moment};
+use basalt_net::node::NodeIndex;
+use basalt_net::wire::message::{Call, CallAnswer, Description, Told, Topic};
+use futures_util::future::{Either, join_all, select};
+
+use super::connection::NodePeers;
+
+/// How long a node may take to say how it is.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub struct Nodes {
+    runtime: GlommioRuntime,
+    began: Moment,
+    this: NodeIndex,
+    /// `None`: there is no other node.
+    peers: Option<NodePeers>,
+}
+
+/// The status of a node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum NodeState {
+    Serving(Description),
+    /// It runs, and does not serve yet.
+    Starting,
+    /// It is not connected, or says nothing.
+    Away,
+}
+
+impl Nodes {
+    /// This node serves from now on.
+    pub fn new(runtime: &GlommioRuntime, this: NodeIndex, peers: Option<NodePeers>) -> Self {
+        Self { runtime: runtime.clone(), began: runtime.now(), this, peers }
+    }
+
+    pub fn is_connected(&self, node: NodeIndex) -> bool {
+        node == self.this || self.peers.as_ref().is_some_and(|peers| peers.is_connected(node))
+    }
+
+    /// What this node says of itself.
+    pub fn describe(&self) -> Description {
+        let connected = self.peers.as_ref().map_or_else(Vec::new, |peers| {
+            peers.others().filter(|node| peers.is_connected(*node)).collect()
+        });
+        Description {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            up_seconds: self.runtime.now().since(self.began).as_secs(),
+            connected,
+        }
+    }
+
+    /// Sends a command to another node and returns its result.
+    pub async fn order(&self, node: NodeIndex, order: &Call) -> Result<(), String> {
+        let peers = self.peers.as_ref().ok_or("there is no other node")?;
+        let answer = pin!(peers.call(node, order));
+        let limit = pin!(self.runtime.sleep(PATIENCE));
+        match select(answer, limit).await {
+            Either::Left((Some(CallAnswer::Done), _)) => Ok(()),
+            Either::Left((Some(CallAnswer::Refused(reason)), _)) => Err(reason),
+            Either::Left(_) | Either::Right(_) => Err("it is not connected".to_owned()),
+        }
+    }
+
+    /// Another node's entries for `topic` after `after`; `None` if the node does not respond.
+    pub async fn told_by(&self, node: NodeIndex, topic: Topic, after: u64) -> Option<Told> {
+        let call = Call::Tell { topic, after };
+        let answer = pin!(self.peers.as_ref()?.call(node, &call));
+        let limit = pin!(self.runtime.sleep(PATIENCE));
+        match select(answer, limit).await {
+            Either::Left((Some(CallAnswer::Told(told)), _)) => Some(told),
+            Either::Left(_) | Either::Right(_) => None,
+        }
+    }
+
+    pub fn runtime(&self) -> &GlommioRuntime {
+        &self.runtime
+    }
+
+    pub fn now(&self) -> Moment {
+        self.runtime.now()
+    }
+
+    /// Queries the status of each of `nodes`.
+    pub async fn ask(&self, nodes: impl Iterator<Item = NodeIndex>) -> Vec<NodeState> {
+        join_all(nodes.map(|node| self.ask_one(node))).await
+    }
+
+    async fn ask_one(&self, node: NodeIndex) -> NodeState {
+        if node == self.this {
+            return NodeState::Serving(self.describe());
+        }
+        let Some(peers) = &self.peers else { return NodeState::Away };
+        let answer = pin!(peers.call(node, &Call::Describe));
+        let limit = pin!(self.runtime.sleep(PATIENCE));
+        match select(answer, limit).await {
+            Either::Left((Some(CallAnswer::Description(of)), _)) => NodeState::Serving(of),
+            Either::Left((Some(CallAnswer::Refused(_)), _)) => NodeState::Starting,
+            Either::Left(_) | Either::Right(_) => NodeState::Away,
+        }
+    }
+}

@@ -1,0 +1,525 @@
+//! The drive supervisor: manages one drive position as its drive is opened, fails, returns or is
+//! replaced.
+//!
+//! The supervisor passes requests to an open drive and otherwise returns "unavailable". It checks
+//! the location once a second. It takes the drive offline if the directory was renamed, deleted or
+//! overwritten, or if the drive stops responding for no shared cause ([`liveness`]). A drive
+//! that returns is reopened; another drive may join the set ([`joining`]). An opened drive serves
+//! only after a check that it is not an old copy ([`rollback`]).
+
+mod damage;
+mod index_repair;
+mod joining;
+pub mod liveness;
+mod metrics;
+pub mod replacement;
+mod rollback;
+mod scrub;
+
+use std::cell::{Cell, RefCell};
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use basalt_engine::Error;
+use basalt_engine::drive::{Begun, Drive};
+use basalt_engine::request::{Reply, Request, SetMap};
+use basalt_engine::seam::{Moment, Runtime, Storage};
+use basalt_engine::superblock::SetCount;
+use basalt_engine::units::{BlockCount, DeploymentId, DriveId, DriveIndex, SetIndex};
+use basalt_net::cores::Served;
+use basalt_net::mailbox::Mailbox;
+use basalt_store::Store;
+use basalt_store::repair::membership::{is_taken_for_voting, map_key};
+use futures_util::future::{Either, select};
+
+use crate::format::{Found, Identity};
+use liveness::{LOOK_INTERVAL, NAP, Silences};
+use metrics::{Kind, Meter};
+use rollback::{Freshness, RollbackCheck, Screened};
+
+pub use metrics::Measured;
+
+/// Naps for which what a drive has in memory is kept after it fell silent: a minute.
+const NAPS_KEPT: u32 = 240;
+
+/// A drive location: a directory, a block device, or a simulation of one.
+pub trait Bay: 'static {
+    type Storage: Storage;
+    /// What an operator reads: the path.
+    fn name(&self) -> String;
+    /// What stands here now.
+    fn look(&self) -> impl Future<Output = Found>;
+    /// Opens what [`Bay::look`] found to be ours.
+    fn open(&self) -> impl Future<Output = Result<Self::Storage, Error>>;
+    /// Makes an empty storage in a blank place.
+    fn create(&self) -> impl Future<Output = Result<Self::Storage, Error>>;
+    /// Whether the operator has said that the drive that stood here is gone for good.
+    fn is_given_up(&self) -> impl Future<Output = bool>;
+    /// Leaves word that the drive has a format which they cannot read, where the place has room for that.
+    fn warn_earlier_releases(&self) {}
+}
+
+/// The size parameters of a drive.
+#[derive(Clone, Copy, Debug)]
+pub struct Sizes {
+    /// Memory for its index.
+    pub memory_bytes: u64,
+    /// Lengths of its regions other than those that fit its capacity; for simulations.
+    pub journal_blocks: Option<BlockCount>,
+    pub segment_blocks: Option<BlockCount>,
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Self { memory_bytes: 64 << 20, journal_blocks: None, segment_blocks: None }
+    }
+}
+
+pub struct Host<B: Bay, R: Runtime> {
+    bay: B,
+    runtime: R,
+    deployment: DeploymentId,
+    /// What its drives are to know.
+    sets: SetCount,
+    set: SetIndex,
+    position: DriveIndex,
+    sizes: Sizes,
+    state: RefCell<State<R, B::Storage>>,
+    /// A compare of this drive is under way.
+    comparing: Cell<bool>,
+    /// A drive was open here since the node started.
+    was_open: Cell<bool>,
+    /// Earlier releases were warned of the drive that is open.
+    has_warned: Cell<bool>,
+    /// Since when this node has seen the place empty.
+    empty_since: Cell<Option<Moment>>,
+    /// The damaged drive that is read anew now and then.
+    read_again: RefCell<Weak<Drive<R, B::Storage>>>,
+    /// The damaged drive that was closed to be salvaged.
+    to_salvage: Cell<Option<DriveId>>,
+    rollback: RollbackCheck,
+    /// Corrupt shards are being handed to healing.
+    is_reporting: Cell<bool>,
+    index_repair: index_repair::IndexRepair,
+    meter: Meter,
+}
+
+enum State<R: Runtime, S: Storage> {
+    Open(Rc<Drive<R, S>>),
+    /// It does not answer and is not used, but still open. Should it answer, it goes on with what it has in memory.
+    Silent(Rc<Drive<R, S>>),
+    Down(String),
+}
+
+impl<B: Bay, R: Runtime> Host<B, R> {
+    pub fn new(
+        bay: B,
+        runtime: R,
+        deployment: DeploymentId,
+        sets: SetCount,
+        set: SetIndex,
+        position: DriveIndex,
+        sizes: Sizes,
+    ) -> Rc<Self> {
+        let state = RefCell::new(State::Down("not opened yet".to_owned()));
+        Rc::new(Self {
+            bay,
+            runtime,
+            deployment,
+            sets,
+            set,
+            position,
+            sizes,
+            state,
+            comparing: Cell::new(false),
+            was_open: Cell::new(false),
+            has_warned: Cell::new(false),
+            empty_since: Cell::new(None),
+            read_again: RefCell::default(),
+            to_salvage: Cell::default(),
+            rollback: RollbackCheck::default(),
+            is_reporting: Cell::new(false),
+            index_repair: Default::default(),
+            meter: Meter::default(),
+        })
+    }
+
+    /// The drive's path, for messages.
+    pub fn name(&self) -> String {
+        self.bay.name()
+    }
+
+    /// Formats the drive as one of the first members of its set, still forming.
+    pub async fn found(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
+        self.format(drive, map).await
+    }
+
+    /// Opens the drive. The caller knows that the deployment is formed, so a drive that a crash
+    /// left unmarked is marked now. Otherwise it would be disregarded if all marked drives were
+    /// lost.
+    pub async fn open(&self) -> Result<(), Error> {
+        self.open_under(None, Freshness::Unchecked).await
+    }
+
+    /// As [`Self::open`]; the drive takes over the map before it answers anything.
+    async fn open_under(&self, map: Option<SetMap>, freshness: Freshness) -> Result<(), Error> {
+        let storage = self.bay.open().await?;
+        let drive =
+            Drive::open_within(self.runtime.clone(), storage, self.sets, self.sizes.memory_bytes)
+                .await?;
+        if drive.damaged().is_none() && drive.is_forming() {
+            drive.mark_formed().await?;
+        }
+        if let Some(map) = map {
+            drive.rejoin(map).await?;
+        }
+        self.was_open.set(true);
+        self.has_warned.set(false);
+        self.warn_earlier_releases(&drive);
+        self.rollback.reset(freshness);
+        *self.state.borrow_mut() = State::Open(drive);
+        Ok(())
+    }
+
+    fn warn_earlier_releases(&self, drive: &Drive<R, B::Storage>) {
+        if !drive.keeps_former_format() && !self.has_warned.replace(true) {
+            self.bay.warn_earlier_releases();
+        }
+    }
+
+    /// The map that the open drive knows.
+    pub fn map(&self) -> Option<SetMap> {
+        self.drive().map(|drive| drive.map())
+    }
+
+    /// The location's contents, as reported to starting peers.
+    pub async fn found_here(&self) -> Found {
+        match self.drive() {
+            Some(drive) => Found::Ours(Identity {
+                drive: drive.id(),
+                deployment: self.deployment,
+                set: self.set,
+                position: self.position,
+                sets: self.sets,
+                forming: drive.is_forming(),
+                map: drive.map(),
+            }),
+            None => self.bay.look().await,
+        }
+    }
+
+    pub async fn handle(self: Rc<Self>, request: Request) -> Reply {
+        match self.serve(request) {
+            Served::Now(reply) => reply,
+            Served::Later(reply) => reply.await,
+        }
+    }
+
+    /// Answers a request within the call, where nothing has to be waited for.
+    pub fn serve(self: Rc<Self>, mut request: Request) -> Served {
+        let unavailable =
+            |reason| Served::Now(self.meter.answered(Reply::Failed(Error::Unavailable { reason })));
+        let Some(drive) = self.drive() else { return unavailable("the drive is offline") };
+        if self.is_candidate(&drive) && !asks_a_candidate(self.set, self.position, &request) {
+            return unavailable("the drive has not joined its set");
+        }
+        match self.screen(&drive, &mut request) {
+            Screened::Serve => {}
+            Screened::Refuse(reason) => return unavailable(reason),
+            Screened::Wait(checked) => {
+                return Served::Later(Box::pin(async move {
+                    let _ = checked.await;
+                    self.handle(request).await
+                }));
+            }
+        }
+        let (kind, is_change) = (Kind::of(&request), rollback::is_change(&request));
+        if is_change {
+            self.rollback.note_change();
+        }
+        match drive.begin(request) {
+            Begun::Answered(reply) => Served::Now(self.meter.answered(reply)),
+            Begun::Until(pending) => Served::Later(Box::pin(async move {
+                let _waits = self.meter.waits(kind, &self.runtime);
+                let reply = self.meter.answered(drive.finish(pending).await);
+                self.fence_if_failed(&drive);
+                reply
+            })),
+            Begun::Later(request) => Served::Later(Box::pin(async move {
+                let _waits = self.meter.waits(kind, &self.runtime);
+                let reply = self.meter.answered(drive.handle_later(request).await);
+                // The watermark may have been raised while the request waited for its turn.
+                if is_change {
+                    self.rollback.note_change();
+                }
+                self.fence_if_failed(&drive);
+                reply
+            })),
+        }
+    }
+
+    pub fn measured(&self) -> Measured {
+        self.meter.read(self.runtime.now())
+    }
+
+    fn fence_if_failed(&self, drive: &Rc<Drive<R, B::Storage>>) {
+        if let Some(error) = drive.fenced() {
+            self.fence(drive, &error.to_string());
+        }
+    }
+
+    /// Ends the drive in an orderly way: everything durable, nothing left to replay.
+    pub async fn close(&self) {
+        match self.state.replace(State::Down("the node is stopping".to_owned())) {
+            State::Open(drive) => {
+                if let Err(error) = drive.close().await {
+                    tracing::warn!(drive = self.bay.name(), %error, "drive was not closed cleanly");
+                }
+            }
+            State::Silent(drive) => {
+                drive.fence(Error::Unavailable { reason: "the node is stopping" })
+            }
+            State::Down(_) => {}
+        }
+    }
+
+    /// The drive, while it is open and answers.
+    pub fn drive(&self) -> Option<Rc<Drive<R, B::Storage>>> {
+        match &*self.state.borrow() {
+            State::Open(drive) => Some(drive.clone()),
+            State::Silent(_) | State::Down(_) => None,
+        }
+    }
+
+    /// Whether the drive is formatted but in no map yet.
+    fn is_candidate(&self, drive: &Drive<R, B::Storage>) -> bool {
+        !drive.is_in_its_map(self.position)
+    }
+
+    /// Supervises the location while the core runs. `silences` is shared by the node. `patience` is
+    /// the grace period after start-up in which an empty location may still be mounted and damage
+    /// may prove transient.
+    pub async fn watch(self: Rc<Self>, store: Store, patience: Duration, silences: Silences) {
+        self.runtime.spawn(self.clone().guard_against_rollback(store.clone()));
+        loop {
+            self.runtime.sleep(LOOK_INTERVAL).await;
+            self.report_corrupt_shards(&store);
+            self.repair_index(&store, patience).await;
+            match self.drive() {
+                Some(drive) => self.watch_open(&drive, &store, patience, &silences).await,
+                None => {
+                    silences.leave(self.seat());
+                    self.watch_down(&store, patience).await;
+                }
+            }
+        }
+    }
+
+    fn seat(&self) -> (SetIndex, DriveIndex) {
+        (self.set, self.position)
+    }
+
+    async fn watch_open(
+        self: &Rc<Self>,
+        drive: &Rc<Drive<R, B::Storage>>,
+        store: &Store,
+        patience: Duration,
+        silences: &Silences,
+    ) {
+        self.warn_earlier_releases(drive);
+        match self.probe(drive, silences).await {
+            Ok(()) if drive.damaged().is_some() => self.look_after_damaged(drive, store, patience),
+            Ok(()) if self.rollback.is_out_of_date() => {
+                if let Err(reason) = self.demote(drive, store).await {
+                    self.warn_not_demoted(reason);
+                }
+            }
+            Ok(()) if self.rollback.is_unchecked() || self.rollback.has_diverged() => {}
+            Ok(()) if self.is_candidate(drive) => {
+                if let Err(error) = self.join(drive.id(), store).await {
+                    tracing::warn!(drive = self.bay.name(), %error, "drive cannot join its set yet");
+                }
+            }
+            Ok(()) => self.help_into_the_set(drive, store),
+            Err(reason) => {
+                silences.leave(self.seat());
+                self.fence(drive, &reason);
+            }
+        }
+    }
+
+    /// Looks whether the drive is there and answers.
+    async fn probe(
+        &self,
+        drive: &Rc<Drive<R, B::Storage>>,
+        silences: &Silences,
+    ) -> Result<(), String> {
+        let mut probe = std::pin::pin!(drive.probe());
+        loop {
+            let slept = self.runtime.now();
+            let nap = std::pin::pin!(self.runtime.sleep(NAP));
+            if let Either::Left((probed, _)) = select(probe.as_mut(), nap).await {
+                let silent = silences.ended(self.seat(), self.runtime.now());
+                if let Some(silent) = silent.filter(|_| probed.is_ok()) {
+                    tracing::warn!(
+                        drive = self.bay.name(),
+                        set = self.set.0,
+                        silent_ms = silent.as_millis() as u64,
+                        "several drives responded slowly; a shared controller or volume may be \
+                         busy"
+                    );
+                }
+                return probed.map_err(|error| error.to_string());
+            }
+            if silences.goes_on(self.seat(), slept, self.runtime.now()) {
+                break;
+            }
+        }
+        silences.leave(self.seat());
+        self.wait_out(drive, probe).await
+    }
+
+    /// Sets a silent drive aside until it answers. It then goes on as it is, if that is certain: it was open all
+    /// the time, everything that it wrote has arrived, and nobody else has written there.
+    async fn wait_out(
+        &self,
+        drive: &Rc<Drive<R, B::Storage>>,
+        probe: Pin<&mut impl Future<Output = Result<(), Error>>>,
+    ) -> Result<(), String> {
+        const SILENT: &str = "it does not answer";
+        if !self.has(drive) {
+            return Err(SILENT.to_owned());
+        }
+        let mut answer = std::pin::pin!(async {
+            probe.await?;
+            drive.is_untouched().await
+        });
+        *self.state.borrow_mut() = State::Silent(drive.clone());
+        self.meter.fell_silent();
+        self.tell_fenced(SILENT);
+        for _ in 0..NAPS_KEPT {
+            let nap = std::pin::pin!(self.runtime.sleep(NAP));
+            let Either::Left((answered, _)) = select(answer.as_mut(), nap).await else { continue };
+            if !answered.map_err(|error| error.to_string())? {
+                return Err("it was written to while it did not answer".to_owned());
+            }
+            if !self.has(drive) {
+                break;
+            }
+            *self.state.borrow_mut() = State::Open(drive.clone());
+            tracing::info!(drive = self.bay.name(), set = self.set.0, "drive is back online");
+            return Ok(());
+        }
+        Err(SILENT.to_owned())
+    }
+
+    fn has(&self, drive: &Rc<Drive<R, B::Storage>>) -> bool {
+        match &*self.state.borrow() {
+            State::Open(used) | State::Silent(used) => Rc::ptr_eq(used, drive),
+            State::Down(_) => false,
+        }
+    }
+
+    /// Ends the use of a drive that failed. Its state in memory goes; its bytes stay.
+    fn fence(&self, drive: &Rc<Drive<R, B::Storage>>, reason: &str) {
+        let was_open = matches!(&*self.state.borrow(), State::Open(_));
+        if self.retire(drive, reason) && was_open {
+            self.tell_fenced(reason);
+        }
+    }
+
+    /// Ends the use of a drive, if it is the one that is used here.
+    fn retire(&self, drive: &Rc<Drive<R, B::Storage>>, reason: &str) -> bool {
+        let is_here = self.has(drive);
+        if is_here {
+            *self.state.borrow_mut() = State::Down(reason.to_owned());
+            drive.fence(Error::Unavailable { reason: "the drive was taken offline" });
+        }
+        is_here
+    }
+
+    fn tell_fenced(&self, reason: &str) {
+        tracing::error!(
+            drive = self.bay.name(),
+            set = self.set.0,
+            position = self.position.0,
+            reason,
+            "drive fenced (taken offline) until it recovers or is replaced by an empty drive"
+        );
+    }
+
+    async fn watch_down(&self, store: &Store, patience: Duration) {
+        let found = self.bay.look().await;
+        let now = self.runtime.now();
+        let since = self.empty_since.get().filter(|_| found == Found::Blank);
+        self.empty_since.set((found == Found::Blank).then(|| since.unwrap_or(now)));
+        let result = match found {
+            Found::Unusable(reason) => Err(reason),
+            Found::Ours(identity) => self.take_back(&identity, store).await,
+            Found::Blank => {
+                let empty_for = since.map_or(Duration::ZERO, |since| now.since(since));
+                self.fill_vacancy(empty_for, patience, store).await
+            }
+            Found::Unreached => unreachable!("a bay looks at what is here"),
+        };
+        if let Err(reason) = result {
+            self.note_down(reason);
+        }
+    }
+
+    /// Logs once why the drive stays offline.
+    pub fn note_down(&self, reason: String) {
+        let mut state = self.state.borrow_mut();
+        if matches!(&*state, State::Down(known) if *known == reason) {
+            return;
+        }
+        tracing::warn!(
+            drive = self.bay.name(),
+            set = self.set.0,
+            position = self.position.0,
+            reason,
+            "drive stays offline"
+        );
+        *state = State::Down(reason);
+    }
+}
+
+/// What a candidate takes part in: the decision about the map that admits it. It knows nothing of what the drive
+/// before it has accepted, so it promises nothing to who would take it for that one.
+fn asks_a_candidate(set: SetIndex, position: DriveIndex, request: &Request) -> bool {
+    match request {
+        Request::Accept { key, ballot, .. } => !ballot.is_fast() && *key == map_key(set),
+        Request::Prepare { key, ballot, .. } => {
+            !is_taken_for_voting(*ballot, position) && *key == map_key(set)
+        }
+        Request::Learn { key, .. } | Request::Certify { key, .. } => *key == map_key(set),
+        Request::InstallMap { .. } | Request::Status => true,
+        // Shards have checksums, and a drive that returns may have some that no other drive has.
+        Request::ReadRun { .. } | Request::ReadSmall { .. } => true,
+        request => rollback::reads_watermark(request),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::subset::DriveSet;
+    use basalt_engine::units::{Ballot, Epoch, Slot};
+    use basalt_store::repair::membership::proposer_of_map;
+
+    use super::*;
+
+    #[test]
+    fn a_candidate_promises_only_to_who_knows_that_it_is_one() {
+        let (set, all) = (SetIndex(0), DriveSet::all(16));
+        for (known, random) in all.iter().zip([0, u64::MAX].into_iter().cycle()) {
+            let ballot =
+                Ballot { round: 1, proposer: proposer_of_map(random, all - DriveSet::one(known)) };
+            let (epoch, key, slot) = (Epoch(1), map_key(set), Slot::first(1));
+            let prepare = Request::Prepare { epoch, key, slot, ballot, base: None };
+            for position in all.iter() {
+                assert_eq!(asks_a_candidate(set, position, &prepare), position == known);
+            }
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Handles a drive that cannot read its journal, its manifest or an index page needed to open it
+//! ([`super::index_repair`] handles single pages). A controller, cable or memory fault may be
+//! transient, so the drive is reread periodically and reopened once it is fully readable.
+//!
+//! If the damage persists and all other drives of the set are healthy and voting, the drive is
+//! salvaged: it becomes a learner, keeps its readable data and is healed. If two drives of a set
+//! are damaged, neither is salvaged.
+
+use std::cell::Cell;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use basalt_engine::Error;
+use basalt_engine::drive::{Drive, Salvaged};
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::DriveId;
+use basalt_net::mailbox::Mailbox;
+use basalt_store::Store;
+use basalt_store::repair::other_drives::OtherDrives;
+
+use super::{Bay, Host};
+
+/// From the finding to the first time. Then twice as long each time, up to the most.
+const READ_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const READ_AGAIN_AFTER_MAX: Duration = Duration::from_secs(300);
+/// Between two lines about a salvage.
+const TELL_INTERVAL: Duration = Duration::from_secs(60);
+
+impl<B: Bay, R: Runtime> Host<B, R> {
+    /// Starts recovery of a damaged open drive, once per drive. The drive has `patience` to become
+    /// readable again.
+    pub(super) fn look_after_damaged(
+        self: &Rc<Self>,
+        drive: &Rc<Drive<R, B::Storage>>,
+        store: &Store,
+        patience: Duration,
+    ) {
+        let same = Weak::ptr_eq(&self.read_again.borrow(), &Rc::downgrade(drive));
+        let Some(damage) = drive.damaged().filter(|_| !same) else { return };
+        let (name, set) = (self.bay.name(), self.set.0);
+        if drive.is_read_only() {
+            tracing::error!(
+                drive = name,
+                set,
+                %damage,
+                "drive is damaged: it cannot read an index page that it needs for writing. It \
+                 serves reads of all other keys, and retries the page periodically. Check the \
+                 health of its device. If this persists, copy the objects to another store"
+            );
+        } else {
+            tracing::error!(
+                drive = name,
+                set,
+                %damage,
+                "drive is damaged: its journal or index lost acknowledged state. It serves only \
+                 shard reads, and is reread periodically in case the error was transient. Lost \
+                 index pages are rebuilt at once. A lost journal or manifest is repaired after \
+                 {} s if all other drives of its set are healthy. If the drive is too full for \
+                 a second index, put an empty drive in its place. Check the health of its \
+                 device",
+                patience.as_secs()
+            );
+        }
+        self.read_again.replace(Rc::downgrade(drive));
+        let (host, drive, store) = (self.clone(), Rc::downgrade(drive), store.clone());
+        self.runtime.spawn(async move {
+            let (mut rest, since) = (READ_AGAIN_AFTER, host.runtime.now());
+            loop {
+                host.runtime.sleep(rest).await;
+                let Some(drive) = drive.upgrade().filter(|drive| host.has(drive)) else { return };
+                if drive.is_whole_by_now().await {
+                    tracing::info!(
+                        drive = host.bay.name(),
+                        set = host.set.0,
+                        "damaged drive is fully readable again; reopening it"
+                    );
+                    host.retire(&drive, "it is being reopened");
+                    return;
+                }
+                if host.runtime.now().since(since) >= patience
+                    && drive.has_room_for_salvage().await
+                    && host.can_be_spared(&store).await
+                {
+                    return host.retire_for_salvage(&drive);
+                }
+                rest = (2 * rest).min(READ_AGAIN_AFTER_MAX);
+            }
+        });
+    }
+
+    /// Closes the drive. The watch salvages it at its next look.
+    pub(super) fn retire_for_salvage(&self, drive: &Rc<Drive<R, B::Storage>>) {
+        if self.retire(drive, "it is damaged, and is being salvaged") {
+            self.to_salvage.set(Some(drive.id()));
+        }
+    }
+
+    /// Whether the set has everything without this place, which is missing.
+    async fn can_be_spared(&self, store: &Store) -> bool {
+        let muster = store.muster(self.set).await;
+        muster.missing == 1
+            && muster.spare > 0
+            && muster.deciding_without > 0
+            && OtherDrives::of(store, self.set, self.position).are_healthy().await
+    }
+
+    /// Salvages the drive at this location if it was closed for salvage. Returns whether it did.
+    pub(super) async fn salvage(&self, found: DriveId, store: &Store) -> Result<bool, Error> {
+        if self.to_salvage.take() != Some(found) || !self.can_be_spared(store).await {
+            return Ok(false);
+        }
+        let (drive, set, began) = (self.bay.name(), self.set.0, self.runtime.now());
+        let told = Cell::new(began);
+        let tell = |Salvaged { kept, of }| {
+            let now = self.runtime.now();
+            if now.since(told.get()) >= TELL_INTERVAL {
+                told.set(now);
+                let per_second = kept / now.since(began).as_secs();
+                let seconds_left = of.saturating_sub(kept).checked_div(per_second);
+                tracing::info!(
+                    drive,
+                    set,
+                    kept,
+                    of,
+                    per_second,
+                    seconds_left,
+                    "drive is being salvaged"
+                );
+            }
+        };
+        let (storage, id) = (self.bay.open().await?, DriveId(self.runtime.random_u128()));
+        let spared = async || self.can_be_spared(store).await;
+        let salvage = Drive::salvage(
+            self.runtime.clone(),
+            storage,
+            id,
+            self.sizes.memory_bytes,
+            &tell,
+            spared,
+        );
+        let Salvaged { kept, of } = Box::pin(salvage).await?;
+        tracing::info!(
+            drive,
+            set,
+            kept,
+            of,
+            "drive salvaged: its missing keys and shards are healed from the other drives"
+        );
+        Ok(true)
+    }
+}

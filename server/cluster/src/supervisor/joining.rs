@@ -1,0 +1,233 @@
+//! Makes the drive at a location a member of its erasure set.
+//!
+//! - The drive named in the set's map is opened.
+//! - An empty location is formatted if [`super::replacement`] allows it.
+//! - Any other drive of this position, replaced meanwhile or not yet joined, joins with all its
+//!   data. The drive that replaced it is dropped, because it is no longer present.
+//! - A drive old enough to hold purged keys joins with its shards only.
+//!
+//! A joining drive does not vote until a full comparison finds nothing missing. Only blank
+//! locations are formatted.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::Error;
+use basalt_engine::drive::{Drive, Format};
+use basalt_engine::error::Class;
+use basalt_engine::generation::is_left_behind;
+use basalt_engine::request::{Member, SetMap};
+use basalt_engine::seam::Runtime;
+use basalt_engine::units::{DriveId, Epoch};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::Store;
+use basalt_store::repair::membership::Muster;
+
+use super::replacement::Vacancy;
+use super::rollback::Freshness;
+use super::{Bay, Host};
+use crate::format::Identity;
+
+impl<B: Bay, R: Runtime> Host<B, R> {
+    /// Reopens the drive at this location, or has it join its set.
+    pub(super) async fn take_back(&self, identity: &Identity, store: &Store) -> Result<(), String> {
+        let here = (self.deployment, self.set, self.position);
+        if (identity.deployment, identity.set, identity.position) != here {
+            return Err(format!(
+                "it belongs to deployment {}, set {}, position {}. If drives changed places, \
+                 restart this node",
+                identity.deployment,
+                u32::from(identity.set.0) + 1,
+                identity.position.0
+            ));
+        }
+        // A drive installs decided maps only; this one may be the first to show a newer one.
+        store.learn_map(self.set, identity.map.clone());
+        let text = |error: &dyn std::fmt::Display| error.to_string();
+        if self.salvage(identity.drive, store).await.map_err(|error| text(&error))? {
+            // It is another one now, which joins at the next look.
+            return Ok(());
+        }
+        let map = store.map(self.set);
+        if is_left_behind(identity.drive, identity.map.generation, &map) {
+            return self.take_back_without_keys(identity.drive, store).await;
+        }
+        if map.drives[usize::from(self.position.0)].drive == identity.drive {
+            self.open().await.map_err(|error| text(&error))?;
+            tracing::info!(drive = self.bay.name(), set = self.set.0, "drive is back online");
+            return Ok(());
+        }
+        // It says nothing by a map in which it still votes.
+        self.open_to_join(identity.drive, map).await.map_err(|error| text(&error))?;
+        self.join(identity.drive, store).await.map_err(|error| text(&error))
+    }
+
+    /// Has a drive that was left behind forget its keys, and join: once it does not vote, and the others can tell all.
+    async fn take_back_without_keys(&self, drive: DriveId, store: &Store) -> Result<(), String> {
+        let text = |error: &dyn std::fmt::Display| {
+            format!(
+                "it is older than the last purge of deleted keys, and cannot be healed yet: {error}. Bring \
+                 the other drives online. If more than half of the set's drives are out of date, restore \
+                 all of them from one point in time"
+            )
+        };
+        let Muster { missing, deciding_without, .. } = store.muster(self.set).await;
+        if missing > deciding_without {
+            return Err(text(&"too few other drives are current"));
+        }
+        tracing::warn!(
+            drive = self.bay.name(),
+            set = self.set.0,
+            "drive is older than the last purge of deleted keys: it keeps its shards, and its \
+             metadata is healed from the other drives"
+        );
+        let map = store.map(self.set);
+        if map.drives.contains(&Member { drive, voting: true }) {
+            return self.open_under(None, Freshness::OutOfDate).await.map_err(|error| text(&error));
+        }
+        self.open_to_join(drive, map).await.map_err(|error| text(&error))?;
+        self.join(drive, store).await.map_err(|error| text(&error))
+    }
+
+    /// A drive that is too damaged to take over `map` is salvaged, because only an open drive rebuilds its index.
+    async fn open_to_join(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
+        let opened = self.open_under(Some(map), Freshness::Current).await;
+        if opened.as_ref().is_err_and(|error| error.class() == Class::Drive) {
+            self.to_salvage.set(Some(drive));
+        }
+        opened
+    }
+
+    /// Formats an empty location, if allowed, and has the new drive join the set.
+    pub(super) async fn fill_vacancy(
+        &self,
+        empty_for: Duration,
+        patience: Duration,
+        store: &Store,
+    ) -> Result<(), String> {
+        if store.map(self.set).epoch == Epoch(0) {
+            return Err("no drive of its erasure set is available to heal it from".to_owned());
+        }
+        let Muster { missing, spare, deciding_without, majority_without } =
+            store.muster(self.set).await;
+        let is_given_up = self.bay.is_given_up().await;
+        let was_emptied = self.was_open.get();
+        let vacancy = Vacancy {
+            is_given_up,
+            was_emptied,
+            empty_for,
+            patience,
+            missing,
+            spare,
+            deciding_without,
+            majority_without,
+        };
+        if let Err(hesitation) = vacancy.is_free() {
+            let mut reason = hesitation.to_string();
+            if hesitation.may_be_overruled() && !is_given_up {
+                let command = format!("basalt replace {}", self.bay.name());
+                reason += &format!(
+                    ". If the previous drive is permanently lost, run on this machine: {command}"
+                );
+            }
+            return Err(reason);
+        }
+        let text = |error: &dyn std::fmt::Display| error.to_string();
+        let drive = DriveId(self.runtime.random_u128());
+        self.format(drive, store.map(self.set)).await.map_err(|error| text(&error))?;
+        self.open_under(None, Freshness::Current).await.map_err(|error| text(&error))?;
+        self.join(drive, store).await.map_err(|error| text(&error))
+    }
+
+    /// Adds the drive to the set as a learner. Formatted as a candidate, or under a map that lacks
+    /// it, the drive may already help to decide the map that admits it. Otherwise a set with fewer
+    /// than W remaining drives could never be healed.
+    pub async fn join(&self, drive: DriveId, store: &Store) -> Result<(), basalt_store::Error> {
+        let map = store.join(self.set, self.position, drive).await?;
+        self.announce_joined(&map, store).await
+    }
+
+    /// Installs the map in which the drive has joined.
+    pub(super) async fn announce_joined(
+        &self,
+        map: &SetMap,
+        store: &Store,
+    ) -> Result<(), basalt_store::Error> {
+        store.install(self.set, map).await?;
+        tracing::info!(
+            drive = self.bay.name(),
+            set = self.set.0,
+            position = self.position.0,
+            "healing started; the drive counts towards quorum when it ends"
+        );
+        Ok(())
+    }
+
+    pub async fn format(&self, drive: DriveId, map: SetMap) -> Result<(), Error> {
+        let storage = self.bay.create().await?;
+        let format = Format {
+            drive,
+            deployment: self.deployment,
+            set: self.set,
+            position: self.position.0,
+            sets: self.sets,
+            map,
+            journal_blocks: self.sizes.journal_blocks,
+            segment_blocks: self.sizes.segment_blocks,
+        };
+        Drive::format(&self.runtime, &storage, &format).await
+    }
+
+    /// A drive that knows an older map gets the present one; a member without a vote is compared and
+    /// admitted.
+    pub(super) fn help_into_the_set(
+        self: &Rc<Self>,
+        drive: &Rc<Drive<R, B::Storage>>,
+        store: &Store,
+    ) {
+        let map = store.map(self.set);
+        let behind = drive.map().epoch < map.epoch;
+        let blank = !map.drives[usize::from(self.position.0)].voting;
+        if (!behind && !blank) || self.comparing.get() || drive.damaged().is_some() {
+            return;
+        }
+        self.comparing.set(true);
+        let (host, store) = (self.clone(), store.clone());
+        self.runtime.spawn(async move {
+            let result = if behind {
+                store.install(host.set, &map).await.map(drop)
+            } else {
+                host.compare_and_admit(&store).await
+            };
+            if let Err(error) = result {
+                tracing::warn!(drive = host.bay.name(), %error, "healing drive does not count towards quorum yet");
+            }
+            host.comparing.set(false);
+        });
+    }
+
+    async fn compare_and_admit(&self, store: &Store) -> Result<(), basalt_store::Error> {
+        let map = store.map(self.set);
+        // What was decided before the newcomer's map was durable on W drives is what it may lack.
+        store.install(self.set, &map).await?;
+        let (name, set) = (self.bay.name(), self.set.0);
+        let compared = store.compare(self.set, self.position).await?;
+        if compared.lacking > 0 {
+            tracing::info!(
+                drive = name,
+                set,
+                lacking = compared.lacking,
+                "healing needs another pass"
+            );
+            return Ok(());
+        }
+        store.admit(self.set, self.position, &map.drives).await?;
+        tracing::info!(
+            drive = self.bay.name(),
+            set,
+            keys = compared.brought,
+            "drive healed: it counts towards quorum again"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,156 @@
+//! Decides whether an empty location is formatted as a replacement drive. `basalt_server::node::drives::host` gathers
+//! the facts and acts.
+//!
+//! An empty directory may be a new drive or a mount point that is mounted late. Healing onto the
+//! latter wastes work and space, and its writes must be repeated when the real drive returns.
+//! Replacement is therefore automatic in only two cases: the location was emptied while the server
+//! ran and the other drives hold all data; or, some time after start-up, it is the set's only
+//! missing drive. Other cases require `basalt replace`.
+
+use std::time::Duration;
+
+/// How long after a start file systems may still be mounted.
+pub const MOUNTS_COME_LATE: Duration = Duration::from_secs(600);
+
+/// An empty drive location and the state of its erasure set.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Vacancy {
+    /// The operator has said that the drive that stood here is gone for good.
+    pub is_given_up: bool,
+    /// A drive was in use here since the node started.
+    pub was_emptied: bool,
+    /// For how long this node has seen it empty, and for how long it has to be so after a start.
+    pub empty_for: Duration,
+    pub patience: Duration,
+    /// Drives of the set that are not there, or do not hold everything yet: this one as well.
+    pub missing: usize,
+    /// Drives that its objects can do without.
+    pub spare: usize,
+    /// Drives that may be missing while the others still decide anything.
+    pub deciding_without: usize,
+    /// Drives that may be missing while the others are a majority. Of a smaller part each may be one that was
+    /// replaced, and not know it.
+    pub majority_without: usize,
+}
+
+/// Why an empty location is not formatted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Hesitation {
+    #[error(
+        "it is empty, and {missing} drives of its set are offline or empty: too few remain to \
+         heal it. Mount them, or put them back"
+    )]
+    NothingToFillFrom { missing: usize },
+    #[error(
+        "it is empty, and {missing} drives of its set are offline or healing, while objects \
+         tolerate the loss of {spare}. Mount them, or put them back"
+    )]
+    TooManyMissing { missing: usize, spare: usize },
+    #[error(
+        "it has been empty since the node started, and {missing} drives of its set are offline \
+         or healing. Mount them, or put them back"
+    )]
+    OneOfSeveral { missing: usize },
+    #[error(
+        "it has been empty since the node started, and too few drives of its set are online to \
+         confirm that they are still members. Mount it, or put it back"
+    )]
+    NoMajority,
+    #[error(
+        "it has been empty since the node started. If nothing is mounted there within {} \
+         minutes, it is healed from the other drives",
+        .patience.as_secs().div_ceil(60)
+    )]
+    MayBeMounted { patience: Duration },
+}
+
+impl Hesitation {
+    /// Whether `basalt replace` overrides this reason.
+    pub fn may_be_overruled(self) -> bool {
+        !matches!(self, Self::NothingToFillFrom { .. })
+    }
+}
+
+impl Vacancy {
+    /// Checks whether the location may be formatted now.
+    pub fn is_free(&self) -> Result<(), Hesitation> {
+        let Self { missing, spare, patience, .. } = *self;
+        if missing > self.deciding_without {
+            return Err(Hesitation::NothingToFillFrom { missing });
+        }
+        if self.is_given_up {
+            return Ok(());
+        }
+        if missing > spare {
+            return Err(Hesitation::TooManyMissing { missing, spare });
+        }
+        if self.was_emptied {
+            return Ok(());
+        }
+        if missing > 1 {
+            return Err(Hesitation::OneOfSeveral { missing });
+        }
+        if missing > self.majority_without {
+            return Err(Hesitation::NoMajority);
+        }
+        match self.empty_for >= patience {
+            true => Ok(()),
+            false => Err(Hesitation::MayBeMounted { patience }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One of sixteen drives, of which objects can do without four.
+    const EMPTIED: Vacancy = Vacancy {
+        is_given_up: false,
+        was_emptied: true,
+        empty_for: Duration::ZERO,
+        patience: MOUNTS_COME_LATE,
+        missing: 1,
+        spare: 4,
+        deciding_without: 8,
+        majority_without: 7,
+    };
+    const AT_A_START: Vacancy = Vacancy { was_emptied: false, ..EMPTIED };
+
+    #[test]
+    fn what_is_emptied_while_the_node_runs_is_filled_as_long_as_the_others_hold_everything() {
+        assert_eq!(EMPTIED.is_free(), Ok(()));
+        assert_eq!(Vacancy { missing: 4, ..EMPTIED }.is_free(), Ok(()));
+        let refused = Vacancy { missing: 5, ..EMPTIED }.is_free();
+        assert_eq!(refused, Err(Hesitation::TooManyMissing { missing: 5, spare: 4 }));
+        let without_parity = Vacancy { spare: 0, deciding_without: 2, ..EMPTIED }.is_free();
+        assert_eq!(without_parity, Err(Hesitation::TooManyMissing { missing: 1, spare: 0 }));
+    }
+
+    #[test]
+    fn after_a_start_one_drive_is_replaced_and_not_at_once() {
+        let patience = MOUNTS_COME_LATE;
+        assert_eq!(AT_A_START.is_free(), Err(Hesitation::MayBeMounted { patience }));
+        assert_eq!(Vacancy { empty_for: patience, ..AT_A_START }.is_free(), Ok(()));
+        let two = Vacancy { empty_for: 100 * patience, missing: 2, ..AT_A_START };
+        assert_eq!(two.is_free(), Err(Hesitation::OneOfSeveral { missing: 2 }));
+        // Of two drives, the one that is there may be the one that was replaced.
+        let pair = Vacancy { spare: 1, deciding_without: 1, majority_without: 0, ..AT_A_START };
+        let waited = Vacancy { empty_for: patience, ..pair };
+        assert_eq!(waited.is_free(), Err(Hesitation::NoMajority));
+        assert_eq!(Vacancy { was_emptied: true, ..pair }.is_free(), Ok(()));
+    }
+
+    #[test]
+    fn the_operators_word_counts_where_there_is_something_to_fill_from() {
+        let given_up = Vacancy { is_given_up: true, missing: 6, ..AT_A_START };
+        assert_eq!(given_up.is_free(), Ok(()));
+        let none_left = Vacancy { missing: 9, ..given_up }.is_free();
+        assert_eq!(none_left, Err(Hesitation::NothingToFillFrom { missing: 9 }));
+        let hesitation = none_left.unwrap_err();
+        assert!(!hesitation.may_be_overruled());
+        // The only drive of a set.
+        let only = Vacancy { is_given_up: true, spare: 0, deciding_without: 0, ..EMPTIED };
+        assert_eq!(only.is_free(), Err(Hesitation::NothingToFillFrom { missing: 1 }));
+    }
+}

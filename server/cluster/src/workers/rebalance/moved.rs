@@ -1,0 +1,60 @@
+//! Counts the data that an erasure set has moved out since the last pool was added. The counts are
+//! stored, so every node can report them, even after a restart. Rebalancing does not depend on
+//! them.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::units::SetIndex;
+use basalt_net::mailbox::Mailbox;
+use basalt_store::{Result, Store};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Moved {
+    /// Of the deployment. With more of them, counting begins anew.
+    pub sets: usize,
+    pub began_ms: u64,
+    /// Of moves that have ended.
+    pub keys: u64,
+    /// Each walk counts them anew.
+    pub keys_of_open_move: u64,
+    /// Of payload that the set has given up.
+    pub bytes: u64,
+    /// What the walk that is under way will still take, about.
+    pub left_ms: u64,
+    /// The number of the assignment under which nothing was left to do, at `ended_ms`.
+    pub at_rest: Option<u32>,
+    pub ended_ms: u64,
+}
+
+impl Moved {
+    pub async fn read(store: &Store, set: SetIndex) -> Result<Self> {
+        let (sets, began_ms) = (store.sets().count(), store.runtime().wall().0);
+        let kept = decode(store.value(&name(set)).await?.as_deref());
+        Ok(kept.filter(|kept| kept.sets == sets).unwrap_or(Self {
+            sets,
+            began_ms,
+            ..Self::default()
+        }))
+    }
+
+    /// Stores the counts, unless another node has stored more progress: that node may never write
+    /// again.
+    pub async fn write(self, store: &Store, set: SetIndex) -> Result<()> {
+        let before = store.value_to_change(&name(set)).await?;
+        let stays =
+            |kept: Self| kept == self || (kept.sets, kept.at_rest) > (self.sets, self.at_rest);
+        if decode(before.bytes.as_deref()).is_some_and(stays) {
+            return Ok(());
+        }
+        store.change_value(before, Some(serde_json::to_vec(&self).expect("numbers").into())).await
+    }
+}
+
+fn name(set: SetIndex) -> String {
+    format!("moved/{}", set.0)
+}
+
+fn decode(value: Option<&[u8]>) -> Option<Moved> {
+    serde_json::from_slice(value?).ok()
+}

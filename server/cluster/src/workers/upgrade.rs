@@ -1,0 +1,60 @@
+//! Gives each erasure set its first generation, on a new deployment and at the end of an upgrade
+//! from format 1 builds.
+//!
+//! Invariant: no map has a generation until some node has been connected to all others at once with
+//! a protocol version that supports generations. A node that knows such a map accepts no earlier
+//! version.
+
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::units::SetIndex;
+use basalt_net::mailbox::Mailbox;
+use basalt_net::reach::Reach;
+use basalt_net::wire::message::VERSION_OF_GENERATIONS;
+use basalt_store::Store;
+
+use super::maintenance::{Seats, has_first_that_answers};
+
+/// Between two looks at what the other nodes speak.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the set has a generation, and returns whether it lacked one at the call. `all_speak`
+/// says whether every node currently supports a protocol version.
+pub async fn finish(
+    store: Store,
+    set: SetIndex,
+    seats: Seats,
+    reach: Reach,
+    all_speak: impl Fn(u8) -> bool,
+) -> bool {
+    if store.generation(set) > 0 {
+        refuse_earlier_releases(&store, &reach);
+        return false;
+    }
+    while store.generation(set) == 0 {
+        let is_due = is_upgraded(&store) || all_speak(VERSION_OF_GENERATIONS);
+        if is_due && has_first_that_answers(&store, set, &seats).await {
+            match store.begin_generations(set).await {
+                Ok(()) => break,
+                Err(error) => tracing::debug!(set = set.0, %error, "no generation yet"),
+            }
+        }
+        store.runtime().clone().sleep(LOOK_INTERVAL).await;
+        // Another node may have done it.
+        store.muster(set).await;
+    }
+    refuse_earlier_releases(&store, &reach);
+    true
+}
+
+/// Has this node refuse nodes that know no generations, if a set has one.
+pub fn refuse_earlier_releases(store: &Store, reach: &Reach) {
+    if is_upgraded(store) {
+        reach.require(VERSION_OF_GENERATIONS);
+    }
+}
+
+fn is_upgraded(store: &Store) -> bool {
+    store.sets().any(|set| store.generation(set) > 0)
+}

@@ -1,0 +1,68 @@
+//! Checks for configurations that work but are probably mistakes. They fail a first start unless
+//! `--confirm` names them.
+//!
+//! A [`Doubt`] never stops a node that has formatted drives: the node ran that way before and must
+//! restart after an upgrade.
+
+use clap::ValueEnum;
+
+use crate::environment::Environment;
+use crate::error::Refusal;
+
+/// A check that the operator can override with `--confirm`.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Matter {
+    Mounts,
+    Names,
+    PlainHttp,
+    Pools,
+    Secrets,
+}
+
+impl Matter {
+    /// Adds the `--confirm` hint to the error.
+    pub fn unconfirmed(self, refusal: Refusal) -> Refusal {
+        let word = self.to_possible_value().expect("none is skipped");
+        let (remedy, word) = (&refusal.remedy, word.get_name());
+        let remedy = format!(
+            "{remedy}. If this is intended, confirm it: --confirm {word}, or BASALT_CONFIRM={word}"
+        );
+        Refusal { remedy, ..refusal }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Doubt {
+    pub matter: Matter,
+    pub question: Refusal,
+}
+
+/// The checks confirmed on the command line or in the environment.
+pub fn confirmed(flags: &[Matter], environment: &Environment) -> Result<Vec<Matter>, Refusal> {
+    let mut confirmed = flags.to_vec();
+    let Some(variable) = environment.get("CONFIRM") else { return Ok(confirmed) };
+    for word in variable.value.split([',', ' ']).filter(|word| !word.is_empty()) {
+        confirmed.push(Matter::from_str(word, true).map_err(|_| {
+            Refusal::usage(
+                format!("{}={} is not valid", variable.name, variable.value),
+                format!("`{word}` is not a check that can be confirmed"),
+                "use the word from the start-up error; separate several with commas",
+            )
+        })?);
+    }
+    Ok(confirmed)
+}
+
+/// Fails a first start on an unconfirmed check. On later starts, returns warnings instead.
+pub fn weigh(
+    doubts: Vec<Doubt>,
+    confirmed: &[Matter],
+    is_first_start: bool,
+) -> Result<Vec<String>, Refusal> {
+    let open = doubts.into_iter().filter(|doubt| !confirmed.contains(&doubt.matter));
+    open.map(|Doubt { matter, question }| match is_first_start {
+        true => Err(matter.unconfirmed(question)),
+        false => Ok(format!("{} Starting anyway, although {}", question.what, question.cause)),
+    })
+    .collect()
+}

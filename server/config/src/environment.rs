@@ -1,0 +1,331 @@
+//! The server's environment variables and their precedence.
+//!
+//! Each variable exists as `BASALT_NAME` and as `MINIO_NAME`; the first takes precedence. The file
+//! named by `CONFIG_ENV_FILE` overrides the process environment. A blank value counts as unset.
+
+pub mod file;
+mod value;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use basalt_wire::text_encoding::BYTE_ORDER_MARK;
+
+use crate::catalog::is_variable;
+use crate::confirmation::{Doubt, Matter};
+use crate::error::Refusal;
+
+const PREFIXES: [&str; 2] = ["BASALT_", "MINIO_"];
+
+/// Names without prefix, and what each says in `--help`; three dots stand for the names of several settings. A variable
+/// that is neither listed here nor a setting's has no effect, and [`Environment::without_effect`] names it.
+pub const VARIABLES: &[(&str, &str)] = &[
+    ("ROOT_USER", "Root user name, at least 3 characters"),
+    ("ROOT_PASSWORD", "Root secret, at least 8 characters"),
+    ("ROOT_USER_FILE", "File with the root user name (also looked up in /run/secrets)"),
+    ("ROOT_PASSWORD_FILE", "File with the root secret (also looked up in /run/secrets)"),
+    ("ROOT_USER_OLD", "Previous root user name; set for one start to re-encrypt users' secrets"),
+    ("ROOT_PASSWORD_OLD", "Previous root secret; set together with ROOT_USER_OLD"),
+    ("KMS_SECRET_KEY", "Master key as NAME:KEY (32 bytes, base64); docs/operating/encryption.md"),
+    ("KMS_SECRET_KEY_OLD", "Previous master key; set for one start after a change"),
+    ("KMS_AUTO_ENCRYPTION", "`on` encrypts every new object under the master key"),
+    ("USERS_FILE", "JSON file of additional users; see docs/operating/authorisation.md"),
+    ("IDENTITY_LDAP_…", "LDAP sign-in; see docs/operating/identity-providers.md"),
+    ("IDENTITY_OPENID_…", "OpenID Connect sign-in; see docs/operating/identity-providers.md"),
+    ("BROWSER", "`off` disables the console and browser sign-in [default: on]"),
+    ("BROWSER_REDIRECT", "Redirect browsers from the S3 port to the console [default: on]"),
+    ("BROWSER_REDIRECT_URL", "Public URL of the console behind a proxy"),
+    ("ACCESS_KEY", "Deprecated name of ROOT_USER"),
+    ("SECRET_KEY", "Deprecated name of ROOT_PASSWORD"),
+    ("ARGS", "Drives; overrides those on the command line"),
+    ("VOLUMES", "Drives, if ARGS is not set"),
+    ("ENDPOINTS", "Drives, if neither ARGS nor VOLUMES is set"),
+    ("ADDRESS", "See --address"),
+    ("CONSOLE_ADDRESS", "See --console-address"),
+    ("PEER_ADDRESS", "See --peer-address"),
+    ("SITE_REGION", "Region of the deployment [default: accept any region]"),
+    ("REGION", "Older name of SITE_REGION"),
+    ("REGION_NAME", "Oldest name of SITE_REGION"),
+    ("SIGNATURE_V2", "`off` rejects requests signed with Signature Version 2 [default: on]"),
+    ("ERASURE_SET_DRIVE_COUNT", "Drives per erasure set [default: chosen automatically]"),
+    ("STORAGE_CLASS_STANDARD", "Parity of STANDARD, such as EC:4"),
+    ("STORAGE_CLASS_RRS", "Parity of REDUCED_REDUNDANCY, such as EC:2"),
+    ("ALLOW_BUFFERED", "`on` or `off`; see --allow-buffered"),
+    ("CONFIRM", "See --confirm"),
+    ("DOMAIN", "Comma-separated domains for virtual-hosted-style requests"),
+    ("SERVER_URL", "Public URL of the server, used for object URLs in responses"),
+    ("TRUSTED_PROXIES", "Networks whose X-Forwarded-For and -Proto are trusted [default: none]"),
+    ("API_CORS_ALLOW_ORIGIN", "Allowed CORS origins, such as https://*.example.com [default: *]"),
+    ("API_STALE_UPLOADS_EXPIRY", "Idle time until a multipart upload is aborted [default: 24h]"),
+    ("API_STALE_UPLOADS_CLEANUP_INTERVAL", "Interval between scans for idle uploads [default: 6h]"),
+    ("CORES", "Number of worker threads [default: one per available CPU]"),
+    ("MEMORY", "Memory budget, such as 16GiB [default: half of the machine's memory]"),
+    ("FILE_SIZE_MAX", "Maximum size of a drive's data file [default: file system limit]"),
+    ("SCRUB_BANDWIDTH", "Maximum scrub read rate per drive, in MiB/s [default: 16]"),
+    ("SCRUB_PASS", "Minimum duration of a full scrub of a drive [default: 7d]"),
+    ("HEAL_BITROTSCAN", "Used if SCRUB_PASS is not set: `on`, `off`, or months, such as 12m"),
+    ("AUDIT_WEBHOOK_…", "Targets for audit entries; see docs/operating/logging.md"),
+    ("LOGGER_WEBHOOK_…", "Targets for logged warnings and errors; see docs/operating/logging.md"),
+    ("NOTIFY_WEBHOOK_…", "Targets for bucket notifications; see docs/operating/events.md"),
+    ("PROMETHEUS_AUTH_TYPE", "`public` serves metrics without authentication"),
+    ("CONFIG_ENV_FILE", "File of NAME=VALUE lines that override the environment"),
+    ("LOG", "Log level (error, warn, info, debug, trace) or a filter by module"),
+];
+
+/// Variables that unit files and images set and that have nothing to tell a server: no warning.
+const OF_THE_LAUNCHER: [&str; 4] = ["OPTS", "UPDATE", "CI_CD", "OPERATOR_VERSION"];
+
+/// A value and the variable that gave it, for messages.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Variable<'a> {
+    pub name: String,
+    pub value: &'a str,
+}
+
+/// A value of the process or of a file.
+#[derive(Clone, Debug)]
+pub struct Given {
+    pub text: String,
+    literal: String,
+    oddity: Option<&'static str>,
+    line: Option<usize>,
+}
+
+impl Given {
+    fn new(read: &value::Read<'_>, literal: &str, line: Option<usize>) -> Self {
+        Self { text: read.text.to_owned(), literal: literal.to_owned(), oddity: read.oddity, line }
+    }
+}
+
+#[derive(Clone, Default, Debug)]
+pub struct Environment {
+    values: BTreeMap<String, Given>,
+    /// The one that was read, for messages.
+    file: String,
+    /// What holds where no variable has a value, by its name without prefix: what it is called, and the value.
+    below: BTreeMap<String, (String, String)>,
+    home: Option<PathBuf>,
+    state_directory: Option<PathBuf>,
+    is_kubernetes: bool,
+}
+
+impl Environment {
+    /// Reads the server's variables from the process and from the file named by `CONFIG_ENV_FILE`.
+    /// A missing file is ignored.
+    pub fn load(process: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, Refusal> {
+        let mut environment = Self::default();
+        for (name, value) in process {
+            if name == "HOME" {
+                environment.home = Some(PathBuf::from(value));
+                continue;
+            }
+            if name == "STATE_DIRECTORY" {
+                environment.state_directory = Some(PathBuf::from(value));
+                continue;
+            }
+            environment.is_kubernetes |= name == "KUBERNETES_SERVICE_HOST";
+            let Ok(name) = name.into_string() else { continue };
+            let name = name.trim_start_matches(BYTE_ORDER_MARK).trim();
+            if !is_ours(name) {
+                continue;
+            }
+            let value = value.into_string().map_err(|_| {
+                Refusal::usage(
+                    format!("{name} cannot be read"),
+                    "its value is not UTF-8",
+                    "give it a value in UTF-8",
+                )
+            })?;
+            let given = Given::new(&value::of_process(name, &value), &value, None);
+            environment.values.insert(name.to_owned(), given);
+        }
+        environment.overlay()?;
+        Ok(environment)
+    }
+
+    fn overlay(&mut self) -> Result<(), Refusal> {
+        let Some(file) = self.get("CONFIG_ENV_FILE") else { return Ok(()) };
+        let what = format!("{} names {}, which cannot be used", file.name, file.value);
+        let bytes = match std::fs::read(file.value) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            Err(error) => {
+                let remedy = "make the file readable for the user that the server runs as";
+                return Err(Refusal::machine(what, error.to_string(), remedy));
+            }
+        };
+        let assignments = file::assignments(&bytes).map_err(|cause| {
+            let remedy =
+                "write one NAME=VALUE per line; a leading `export`, quotes and comments with # are accepted";
+            Refusal::usage(what, cause, remedy)
+        })?;
+        self.file = file.value.to_owned();
+        self.values.extend(assignments);
+        Ok(())
+    }
+
+    /// The raw value, including surrounding quotes, spaces and comments.
+    pub fn literal<'a>(&'a self, variable: &Variable<'a>) -> &'a str {
+        self.values.get(&variable.name).map_or(variable.value, |given| &given.literal)
+    }
+
+    /// Adds the file and line number to an error about a variable from the environment file.
+    pub fn locate(&self, refusal: Refusal) -> Refusal {
+        let mut words = refusal.what.split([' ', '=']);
+        let Some(line) = words.find_map(|word| self.values.get(word)?.line) else { return refusal };
+        Refusal { cause: format!("{} (line {line} of {})", refusal.cause, self.file), ..refusal }
+    }
+
+    /// Reports secrets in effect that seem to contain unintended characters.
+    pub fn doubts(&self) -> impl Iterator<Item = Doubt> {
+        self.values.iter().filter_map(|(name, given)| {
+            let bare = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))?;
+            let is_in_effect = is_known(bare) && self.get(bare)?.name == *name;
+            let oddity = given.oddity.filter(|_| is_in_effect)?;
+            let question = self.locate(Refusal::usage(
+                format!("is the value of {name} intended?"),
+                format!("it {oddity}, which counts as part of the value"),
+                "remove the extra characters where the variable is set",
+            ));
+            Some(Doubt { matter: Matter::Secrets, question })
+        })
+    }
+
+    /// The variable called `name` (without prefix), if it has a value.
+    pub fn get(&self, name: &str) -> Option<Variable<'_>> {
+        debug_assert!(is_known(name), "{name} is not listed");
+        PREFIXES.iter().find_map(|prefix| self.exact(prefix, name)).or_else(|| self.below(name))
+    }
+
+    /// Returns this environment with fallbacks for unset variables. Each is a name without prefix,
+    /// a name for messages and a value.
+    pub fn over<'a>(&self, below: impl Iterator<Item = (String, String, &'a str)>) -> Self {
+        let below = below.map(|(name, called, value)| (name, (called, value.to_owned())));
+        Self { below: below.collect(), ..self.clone() }
+    }
+
+    fn below(&self, name: &str) -> Option<Variable<'_>> {
+        let (called, value) = self.below.get(name)?;
+        let is_set = !value.trim().is_empty();
+        is_set.then(|| Variable { name: called.clone(), value })
+    }
+
+    /// The first of `names` that has a value; a BASALT_ name wins over every MINIO_ one.
+    pub fn first_of(&self, names: &[&str]) -> Option<Variable<'_>> {
+        let exact = |prefix: &'static str| names.iter().find_map(|name| self.exact(prefix, name));
+        let below = || names.iter().find_map(|name| self.below(name));
+        PREFIXES.into_iter().find_map(exact).or_else(below)
+    }
+
+    fn exact(&self, prefix: &str, name: &str) -> Option<Variable<'_>> {
+        let name = format!("{prefix}{name}");
+        let value = &self.values.get(&name)?.text;
+        (!value.trim().is_empty()).then_some(Variable { name, value })
+    }
+
+    pub fn home(&self) -> Option<&PathBuf> {
+        self.home.as_ref()
+    }
+
+    /// The systemd state directory of this service.
+    pub fn state_directory(&self) -> Option<&PathBuf> {
+        self.state_directory.as_ref()
+    }
+
+    /// Kubernetes started the process.
+    pub fn is_kubernetes(&self) -> bool {
+        self.is_kubernetes
+    }
+
+    /// Of all variables that have a value, without their prefixes.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let set = self.values.iter().filter(|(_, given)| !given.text.trim().is_empty());
+        let set = set
+            .filter_map(|(name, _)| PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix)));
+        set.chain(self.below.keys().map(String::as_str))
+    }
+
+    /// Variables of ours or MinIO's that are set and that nothing here reads.
+    pub fn without_effect(&self) -> Vec<&str> {
+        let known = |name: &str| is_known(name) || OF_THE_LAUNCHER.contains(&name);
+        self.values
+            .keys()
+            .filter(|name| !PREFIXES.iter().any(|p| name.strip_prefix(p).is_some_and(known)))
+            .map(String::as_str)
+            .collect()
+    }
+}
+
+fn is_known(name: &str) -> bool {
+    VARIABLES.iter().any(|(known, _)| *known == name) || is_variable(name)
+}
+
+fn is_ours(name: &str) -> bool {
+    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+impl Environment {
+    pub fn of(pairs: &[(&str, &str)]) -> Self {
+        let pairs = pairs.iter().map(|(name, value)| (name.into(), value.into()));
+        Self::load(pairs).expect("a valid environment")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_basalt_name_wins_and_blank_is_unset() {
+        let both = Environment::of(&[("MINIO_REGION", "m"), ("BASALT_REGION", "b")]);
+        let region = both.get("REGION").unwrap();
+        assert_eq!((region.name.as_str(), region.value), ("BASALT_REGION", "b"));
+        let empty = Environment::of(&[("MINIO_REGION", "m"), ("BASALT_REGION", " ")]);
+        assert_eq!(empty.get("REGION").unwrap().value, "m");
+        assert_eq!(Environment::of(&[("REGION", "x")]).get("REGION"), None);
+        assert!(!both.is_kubernetes());
+        assert!(Environment::of(&[("KUBERNETES_SERVICE_HOST", "10.96.0.1")]).is_kubernetes());
+    }
+
+    #[test]
+    fn a_file_overrides_the_process() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("env");
+        let text =
+            "# comment\n\nexport MINIO_ROOT_USER=\"from file\"\nMINIO_REGION='r=1'\nPATH=x\n";
+        std::fs::write(&path, text).unwrap();
+        let file = path.to_str().unwrap();
+        let environment = Environment::of(&[
+            ("MINIO_ROOT_USER", "from process"),
+            ("MINIO_ROOT_PASSWORD", "kept"),
+            ("MINIO_CONFIG_ENV_FILE", file),
+        ]);
+        assert_eq!(environment.get("ROOT_USER").unwrap().value, "from file");
+        assert_eq!(environment.get("ROOT_PASSWORD").unwrap().value, "kept");
+        assert_eq!(environment.get("REGION").unwrap().value, "r=1");
+    }
+
+    #[test]
+    fn a_missing_file_is_passed_over_and_a_malformed_one_refused() {
+        let missing = ("MINIO_CONFIG_ENV_FILE", "/nonexistent/env");
+        assert!(Environment::of(&[missing]).get("REGION").is_none());
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("env");
+        std::fs::write(&path, "A=1\nwhat is this\n").unwrap();
+        let pairs = [("MINIO_CONFIG_ENV_FILE".into(), path.into())];
+        let refused = Environment::load(pairs.into_iter()).unwrap_err();
+        assert!(refused.cause.contains("line 2"), "{refused}");
+    }
+
+    #[test]
+    fn variables_without_effect_are_named() {
+        let environment = Environment::of(&[
+            ("MINIO_OPTS", "--quiet"),
+            ("MINIO_KMS_KES_ENDPOINT", "https://kes"),
+            ("BASALT_REGOIN", "typo"),
+            ("MINIO_ROOT_USER", "known"),
+        ]);
+        assert_eq!(environment.without_effect(), ["BASALT_REGOIN", "MINIO_KMS_KES_ENDPOINT"]);
+    }
+}

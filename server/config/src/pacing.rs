@@ -1,0 +1,83 @@
+//! Settings for the pace of lifecycle expiry and of the cleanup of multipart uploads.
+
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Spawn};
+use basalt_wire::duration::parse_duration;
+
+use crate::environment::Environment;
+use crate::error::Refusal;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ExpiryPace {
+    /// Between two looks at which buckets have rules. With each, those that have no pass under way begin one.
+    /// The survey pauses as long.
+    pub interval: Duration,
+    /// The rest after a page is so many times as long as it took to list and judge.
+    pub rest_factor: u32,
+}
+
+impl Default for ExpiryPace {
+    fn default() -> Self {
+        Self::of_speed("default")
+    }
+}
+
+impl ExpiryPace {
+    /// The pace for a MinIO scanner speed setting.
+    pub fn of_speed(word: &str) -> Self {
+        let (seconds, rest_factor) = match word.trim() {
+            "fastest" => (1, 0),
+            "fast" => (10, 3),
+            "slow" => (300, 30),
+            "slowest" => (1800, 100),
+            _ => (60, 10),
+        };
+        Self { interval: Duration::from_secs(seconds), rest_factor }
+    }
+}
+
+/// The idle timeout of multipart uploads and the interval between scans.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct UploadRest {
+    pub age: Duration,
+    pub interval: Duration,
+}
+
+impl Default for UploadRest {
+    fn default() -> Self {
+        Self { age: Duration::from_secs(24 * 3600), interval: Duration::from_secs(6 * 3600) }
+    }
+}
+
+pub fn upload_rest(environment: &Environment) -> Result<UploadRest, Refusal> {
+    let given = |name: &str, default: Duration| match environment.get(name) {
+        None => Ok(default),
+        Some(variable) => parse_duration(variable.value).ok_or_else(|| {
+            Refusal::usage(
+                format!("{}={} is not valid", variable.name, variable.value),
+                "it is not a duration of a second or more",
+                "write numbers with units h, m and s: 24h, or 1h30m",
+            )
+        }),
+    };
+    let default = UploadRest::default();
+    Ok(UploadRest {
+        age: given("API_STALE_UPLOADS_EXPIRY", default.age)?,
+        interval: given("API_STALE_UPLOADS_CLEANUP_INTERVAL", default.interval)?,
+    })
+}
+
+/// Between two looks of somebody who rests at the setting that says how long.
+const GLANCE: Duration = Duration::from_secs(1);
+
+/// Rests so long, or until the setting `has_changed` that said so.
+pub async fn rest_for(clock: &impl Clock, mut left: Duration, has_changed: impl Fn() -> bool) {
+    loop {
+        clock.sleep(left.min(GLANCE)).await;
+        left = left.saturating_sub(GLANCE);
+        if left.is_zero() || has_changed() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Reads the scrub rate from the environment.
+
+use std::time::Duration;
+
+use basalt_engine::drive::Pace;
+use basalt_wire::duration::parse_duration;
+
+use crate::environment::{Environment, Variable};
+use crate::error::Refusal;
+use crate::parse::understood;
+
+const HOUR: Duration = Duration::from_secs(3600);
+const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
+/// A pass a week, at 16 MiB/s at most: drives of more than 10 TB take longer, 40 TB a month.
+const USUAL: (u64, u32) = (16, 7 * 24);
+
+/// MiB per second and the hours of a pass, by MinIO's words for its scanner.
+fn speed(word: &str) -> Option<(u64, u32)> {
+    Some(match word {
+        "fastest" => (256, 1),
+        "fast" => (64, 24),
+        "default" => USUAL,
+        "slow" => (8, 14 * 24),
+        "slowest" => (4, 28 * 24),
+        _ => return None,
+    })
+}
+
+/// Returns `None` if scrubbing is disabled. An explicit value overrides the speed preset.
+pub fn pace(environment: &Environment) -> Result<Option<Pace>, Refusal> {
+    let (mib_per_second, hours) = understood(environment, "SCANNER_SPEED", speed).unwrap_or(USUAL);
+    let bandwidth = environment.get("SCRUB_BANDWIDTH");
+    let mib_per_second = bandwidth.map_or(Ok(mib_per_second), |variable| {
+        let number = variable.value.trim().parse().ok().filter(|number| *number <= 1 << 20);
+        number.ok_or_else(|| {
+            let remedy =
+                "give the maximum read rate per drive in MiB/s, such as 16; 0 disables scrubbing";
+            refuse(&variable, "it is not a number of MiB", remedy)
+        })
+    })?;
+    let pass = match (environment.get("SCRUB_PASS"), environment.get("HEAL_BITROTSCAN")) {
+        (Some(variable), _) => Some(parse_duration(variable.value).ok_or_else(|| {
+            refuse(&variable, "it is not a duration of a second or more", "write it as 7d, or 12h")
+        })?),
+        (None, Some(variable)) => between_scans(&variable, HOUR * hours)?,
+        (None, None) => Some(HOUR * hours),
+    };
+    let pace = pass.map(|pass| Pace { bytes_per_second: mib_per_second << 20, pass });
+    Ok(pace.filter(|pace| pace.bytes_per_second > 0))
+}
+
+/// As MinIO writes it: on, off, or months with the unit `m`.
+fn between_scans(variable: &Variable<'_>, when_on: Duration) -> Result<Option<Duration>, Refusal> {
+    let text = variable.value.trim();
+    match text {
+        "on" => return Ok(Some(when_on)),
+        "off" => return Ok(None),
+        _ => {}
+    }
+    let months = text.strip_suffix('m').and_then(|months| months.parse::<u32>().ok());
+    let months = months.filter(|months| (1..=1200).contains(months)).ok_or_else(|| {
+        refuse(variable, "it is neither on nor off nor a number of months", "write on, off, or 12m")
+    })?;
+    Ok(Some(MONTH * months))
+}
+
+fn refuse(variable: &Variable<'_>, cause: &str, remedy: &str) -> Refusal {
+    Refusal::usage(format!("{}={} is not valid", variable.name, variable.value), cause, remedy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told(pairs: &[(&str, &str)]) -> Option<Option<(u64, u64)>> {
+        let days = |pace: Pace| (pace.bytes_per_second >> 20, pace.pass.as_secs() / 86_400);
+        pace(&Environment::of(pairs)).ok().map(|pace| pace.map(days))
+    }
+
+    #[test]
+    fn a_pass_takes_a_week_unless_told_otherwise() {
+        assert_eq!(told(&[]), Some(Some((16, 7))));
+        assert_eq!(told(&[("BASALT_SCRUB_BANDWIDTH", "100")]), Some(Some((100, 7))));
+        assert_eq!(told(&[("BASALT_SCRUB_BANDWIDTH", "0")]), Some(None));
+        assert_eq!(told(&[("BASALT_SCRUB_PASS", "30d")]), Some(Some((16, 30))));
+        for (name, value) in [("BASALT_SCRUB_BANDWIDTH", "fast"), ("BASALT_SCRUB_PASS", "0s")] {
+            assert_eq!(told(&[(name, value)]), None, "{name}={value}");
+        }
+    }
+
+    #[test]
+    fn minio_counts_in_months() {
+        let scan = |value| told(&[("MINIO_HEAL_BITROTSCAN", value)]);
+        assert_eq!(scan("on"), Some(Some((16, 7))));
+        assert_eq!(scan("off"), Some(None));
+        assert_eq!(scan("12m"), Some(Some((16, 360))));
+        assert_eq!((scan("0m"), scan("12h")), (None, None));
+    }
+
+    #[test]
+    fn the_speed_of_the_scanner_says_what_nothing_else_does() {
+        let speed = |word| ("MINIO_SCANNER_SPEED", word);
+        assert_eq!(told(&[speed("slowest")]), Some(Some((4, 28))));
+        assert_eq!(told(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "on")]), Some(Some((64, 1))));
+        assert_eq!(told(&[speed("fast"), ("MINIO_HEAL_BITROTSCAN", "off")]), Some(None));
+        assert_eq!(told(&[speed("fast"), ("BASALT_SCRUB_PASS", "3d")]), Some(Some((64, 3))));
+        assert_eq!(told(&[speed("warp")]), told(&[]), "the first release started with it");
+    }
+}

@@ -1,0 +1,156 @@
+//! The console as far as it needs no request: where it is, its files, its sessions, the figures of its graphs.
+//! `s3/console` serves it; the sources of its pages are in `server/console`.
+//!
+//! It always has a port, and so an origin, of its own: objects on the port of S3 may be pages with scripts. Nothing
+//! that is wrong with the console's settings keeps a node from serving S3.
+
+pub(crate) mod assets;
+pub mod history;
+pub(crate) mod session;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+
+use basalt_config::environment::Environment;
+use basalt_config::parse::is_on;
+use basalt_config::topology::Topology;
+use basalt_wire::public_url::PublicUrl;
+use http::Uri;
+use http::uri::Authority;
+
+/// Ports that Linux gives to no outgoing connection: the first, and how many of them are used.
+const SPARE_PORTS: (u16, u16) = (61_000, 4_000);
+
+/// Where browsers find the console of this node. Clones learn together where it listens.
+#[derive(Clone, Debug)]
+pub struct Site {
+    /// What the operator has named.
+    pub named: Option<SocketAddr>,
+    /// Where S3 is served.
+    clients: SocketAddr,
+    /// Where browsers reach it through a proxy.
+    url: Option<String>,
+    /// The host name of that address, where it has a path: S3 may be served beside it.
+    pub(crate) shared_host: Option<String>,
+    /// Otherwise it is switched off here, and other nodes may serve it at that address.
+    pub is_served: bool,
+    /// Browsers that open the port of S3 are sent here.
+    pub(crate) draws_browsers: bool,
+    listening: Arc<OnceLock<SocketAddr>>,
+}
+
+impl Site {
+    /// `None`: the console is switched off.
+    pub fn decide(
+        (mut named, clients): (Option<SocketAddr>, SocketAddr),
+        topology: &Topology,
+        environment: &Environment,
+        warnings: &mut Vec<String>,
+    ) -> Option<Self> {
+        let is_set = |name| environment.get(name).is_none_or(|one| is_on(one.value) == Ok(true));
+        if !is_set("BROWSER") && environment.get("BROWSER_REDIRECT_URL").is_none() {
+            return None;
+        }
+        let is_of_node = |port| topology.nodes.iter().any(|node| node.port == port);
+        if let Some(address) = named.take_if(|address| is_of_node(address.port())) {
+            warnings.push(format!(
+                "the console does not listen on {address}: a node has this port; name another with \
+                 --console-address"
+            ));
+        }
+        let mut url = environment.get("BROWSER_REDIRECT_URL");
+        if let Some(wrong) = url.take_if(|url| PublicUrl::parse(url.value).is_none()) {
+            warnings.push(format!(
+                "{}={} has no effect: it is no address; write it as https://console.example.com",
+                wrong.name, wrong.value
+            ));
+        }
+        Some(Self {
+            named,
+            clients,
+            shared_host: url.as_ref().and_then(|url| {
+                let uri: Uri = url.value.trim().parse().ok()?;
+                uri.host().filter(|_| uri.path() != "/").map(str::to_owned)
+            }),
+            is_served: is_set("BROWSER"),
+            url: url.map(|url| url.value.trim().trim_end_matches('/').to_owned()),
+            draws_browsers: is_set("BROWSER_REDIRECT"),
+            listening: Arc::default(),
+        })
+    }
+
+    /// Where it would listen, the best first. Unless one is named, the port is the same at every start if it is free,
+    /// and is not next to that of S3, where the next node of this machine may want to listen.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        let usual = SPARE_PORTS.0 + self.clients.port() % SPARE_PORTS.1;
+        match self.named {
+            Some(named) => vec![named],
+            None => [usual, 0].map(|port| SocketAddr::new(self.clients.ip(), port)).to_vec(),
+        }
+    }
+
+    pub fn listens_on(&self, address: SocketAddr) {
+        self.listening.set(address).expect("one core listens, once");
+    }
+
+    pub fn listening(&self) -> Option<SocketAddr> {
+        self.listening.get().copied()
+    }
+
+    pub fn public_url(&self) -> Option<&str> {
+        self.url.as_deref()
+    }
+
+    /// For a browser that has reached S3 at this host. `None` while the console does not listen.
+    pub(crate) fn url_of_console(&self, scheme: &str, host: &Authority) -> Option<String> {
+        let beside = beside(scheme, (host, self.clients.ip()), self.listening()?);
+        Some(self.url.clone().unwrap_or(beside))
+    }
+
+    /// For a browser that has reached the console at this host.
+    pub(crate) fn url_of_s3(&self, scheme: &str, host: &Authority) -> String {
+        beside(scheme, (host, self.named.unwrap_or(self.clients).ip()), self.clients)
+    }
+}
+
+/// The way to the `other` socket of this machine, for whoever has reached the one on `own` by the name `host`.
+fn beside(scheme: &str, (host, own): (&Authority, IpAddr), other: SocketAddr) -> String {
+    match other.ip().is_unspecified() || other.ip() == own {
+        true => format!("{scheme}://{}:{}", host.host(), other.port()),
+        false => format!("{scheme}://{other}"),
+    }
+}
+
+/// The host of an address. Browsers write it in lower case, and leave out the usual port.
+pub(crate) fn host_as_sent(url: &str) -> Option<String> {
+    let uri: Uri = url.to_ascii_lowercase().parse().ok()?;
+    let usual = if uri.scheme_str()? == "https" { ":443" } else { ":80" };
+    let host = uri.authority()?.as_str();
+    Some(host.strip_suffix(usual).unwrap_or(host).to_owned())
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::testing::site;
+    use super::*;
+
+    #[test]
+    fn it_never_takes_the_port_of_another_node() {
+        let (site, warnings) = site(Some("0.0.0.0:9001"), &["http://a:9000/1", "http://a:9001/2"]);
+        assert_eq!((&*site.addresses()[0].to_string(), warnings.len()), ("10.0.0.1:62000", 1));
+    }
+
+    #[test]
+    fn browsers_keep_the_name_of_the_host_where_that_leads_to_the_console() {
+        for (named, url) in
+            [("[::]:9001", "http://store:9001"), ("10.9.9.9:81", "http://10.9.9.9:81")]
+        {
+            let (site, host) = (site(Some(named), &["/data"]).0, "store:9000".parse().unwrap());
+            assert_eq!(site.url_of_console("http", &host), None);
+            site.listens_on(site.addresses()[0]);
+            assert_eq!(site.url_of_console("http", &host).as_deref(), Some(url));
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! A session of the console. It has two halves, and neither lets anybody in without the other:
+//!
+//! - a cookie that no script reads, which names an access key and an end, and is signed with that key's secret;
+//! - a token that the page has drawn and keeps in the storage of its origin, which the signature covers too.
+//!
+//! Cookies do not tell ports apart: a stored page on the port of S3 can have the cookie sent, and any service of the
+//! same host receives it. Neither has the token.
+//!
+//! A session is stored only once it is signed out, and it holds no secret. So it is good on every node, root's also while no drive
+//! answers, and it ends when its access key does or gets another secret. Only who has the secret can make one.
+
+use basalt_wire::secret::Secret;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::{Digest, Sha256};
+
+pub(crate) const LASTS_SECONDS: u64 = 12 * 3600;
+/// Browsers keep 4 KiB of a cookie, and the session token of a guest has up to six.
+const PIECE_BYTES: usize = 3800;
+const PIECES: usize = 2;
+
+/// The half that the page keeps: 256 bits in hexadecimal. This is its hash, which stands for it in addresses.
+#[derive(Clone)]
+pub(crate) struct PageToken(String);
+
+impl PageToken {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let is_one = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_one.then(|| Self(BASE64.encode(Sha256::digest(text))))
+    }
+
+    pub(crate) fn of_hash(text: &str) -> Option<Self> {
+        BASE64.decode(text).is_ok_and(|hash| hash.len() == 32).then(|| Self(text.to_owned()))
+    }
+
+    pub(crate) fn hash(&self) -> &str {
+        &self.0
+    }
+
+    /// What something is sealed for that this page alone may bring back.
+    pub(crate) fn purpose(&self) -> String {
+        format!("basalt console {}", self.0)
+    }
+
+    /// Consoles on several ports of a host do not overwrite each other's cookies, nor does anybody else.
+    fn cookie_names(&self) -> [String; PIECES] {
+        let mark = BASE64.encode(&Sha256::digest(&self.0)[..9]);
+        std::array::from_fn(|piece| format!("basalt-console-{mark}-{piece}"))
+    }
+
+    /// Values of `Set-Cookie` that keep `value`, or nothing where it is empty. They name no path, so they go to where
+    /// they came from, wherever a proxy has put that.
+    pub(crate) fn cookies(&self, mut value: &str, is_secure: bool) -> [String; PIECES] {
+        let secure = if is_secure { "; Secure" } else { "" };
+        self.cookie_names().map(|name| {
+            let piece;
+            (piece, value) = value.split_at(value.len().min(PIECE_BYTES));
+            let seconds = if piece.is_empty() { 0 } else { LASTS_SECONDS };
+            format!("{name}={piece}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
+        })
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Session {
+    pub(crate) access_key: String,
+    /// Of temporary credentials.
+    pub(crate) session_token: Option<String>,
+    pub(crate) ends_ms: u64,
+}
+
+impl Session {
+    /// The value of its cookie, in ASCII.
+    pub(crate) fn signed(&self, page: &PageToken, secret: &Secret) -> String {
+        let signature = self.mac(page, secret).finalize().into_bytes();
+        format!("{}~{}", self.text(), BASE64.encode(signature))
+    }
+
+    fn text(&self) -> String {
+        let token = self.session_token.as_deref().unwrap_or_default();
+        format!("{}~{token}~{}", BASE64.encode(&self.access_key), self.ends_ms)
+    }
+
+    /// Its key is none that a signature of S3 is made with.
+    fn mac(&self, page: &PageToken, secret: &Secret) -> Hmac<Sha256> {
+        let key = format!("{} {}", page.purpose(), secret.reveal());
+        let mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).expect("a key of any length");
+        mac.chain_update(self.text())
+    }
+}
+
+/// What a cookie says, before it is believed.
+pub(crate) struct Claimed {
+    session: Session,
+    signature: Vec<u8>,
+}
+
+impl Claimed {
+    /// `cookies` is the value of the header.
+    pub(crate) fn among(cookies: &str, page: &PageToken) -> Option<Self> {
+        let piece = |name: String| {
+            let mut pairs = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));
+            pairs.find(|pair| pair.0 == name).unwrap_or_default().1
+        };
+        let value = page.cookie_names().map(piece).concat();
+        let [access_key, token, ends_ms, signature] = value.split('~').collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        let session = Session {
+            access_key: String::from_utf8(BASE64.decode(access_key).ok()?).ok()?,
+            session_token: (!token.is_empty()).then(|| token.to_owned()),
+            ends_ms: ends_ms.parse().ok()?,
+        };
+        Some(Self { session, signature: BASE64.decode(signature).ok()? })
+    }
+
+    /// Access key and session token, by which the secret is looked up.
+    pub(crate) fn names(&self) -> (&str, Option<&str>) {
+        (&self.session.access_key, self.session.session_token.as_deref())
+    }
+
+    pub(crate) fn verify(self, page: &PageToken, secret: &Secret, now_ms: u64) -> Option<Session> {
+        let is_signed = self.session.mac(page, secret).verify_slice(&self.signature).is_ok();
+        (is_signed && now_ms < self.session.ends_ms).then_some(self.session)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn page(digit: &str) -> PageToken {
+        PageToken::parse(&digit.repeat(64)).unwrap()
+    }
+
+    /// Through a browser, and back.
+    fn brought(value: &str, page: &PageToken, secret: &str, now_ms: u64) -> Option<Session> {
+        let set = page.cookies(value, false);
+        assert!(set.iter().all(|cookie| cookie.len() < 4096));
+        let sent = set.each_ref().map(|cookie| cookie.split(';').next().unwrap()).join("; ");
+        Claimed::among(&format!("other=1; {sent}"), page)?.verify(
+            page,
+            &Secret::new(secret),
+            now_ms,
+        )
+    }
+
+    #[test]
+    fn a_session_is_good_with_its_page_and_secret_until_its_end() {
+        for session_token in [None, Some("t".repeat(6 << 10))] {
+            let session = Session { access_key: "änn~;".into(), session_token, ends_ms: 100 };
+            let value = session.signed(&page("a"), &Secret::new("secret"));
+            assert_eq!(brought(&value, &page("a"), "secret", 99), Some(session));
+            assert_eq!(brought(&value, &page("a"), "secret", 100), None);
+            assert_eq!(brought(&value, &page("b"), "secret", 99), None);
+            assert_eq!(brought(&value, &page("a"), "changed", 99), None);
+        }
+    }
+
+    #[test]
+    fn nothing_of_a_cookie_can_be_changed_or_cut_off() {
+        let session_token = Some("token".to_owned());
+        let session = Session { access_key: "ann".into(), session_token, ends_ms: 100 };
+        let value = session.signed(&page("a"), &Secret::new("secret"));
+        for at in 0..value.len() {
+            let other = if &value[at..=at] == "9" { "8" } else { "9" };
+            let changed = [&value[..at], other, &value[at + 1..]].concat();
+            assert_eq!(brought(&changed, &page("a"), "secret", 0), None, "{changed}");
+            assert_eq!(brought(&value[..at], &page("a"), "secret", 0), None, "{at}");
+        }
+    }
+}

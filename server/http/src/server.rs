@@ -1,0 +1,411 @@
+//! The S3 API over HTTP.
+//!
+//! Every request takes one path. The connection runs HTTP/1.1 on a stream. The service decodes the
+//! request target, authenticates the caller, identifies and authorizes the operation, and calls its
+//! handler. Handlers read request data only through the body reader, which decodes and verifies it.
+//! Errors become S3 codes in a single module.
+//!
+//! The same server provides health, metrics, the admin API, tracing, event notifications and
+//! replication. The console is a client of these APIs on a separate port.
+//!
+//! Nothing here is `Send`: each [`Server`] belongs to one core.
+
+mod connection;
+pub mod console_api;
+mod cors;
+mod freeze;
+mod router;
+mod trace;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::num::NonZero;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use basalt_admin::api::AdminApi;
+use basalt_admin::monitoring::{Metrics, Monitoring};
+use basalt_admin::status::usage_cache::Census;
+use basalt_admin::status::{self, NodeQueries};
+use basalt_cluster::health::{Health, HealthAnswer};
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::Identities;
+use basalt_iam::providers::{ldap, openid};
+use basalt_iam::users_file::User;
+use basalt_net::mailbox::Mailbox;
+use basalt_notify::events::Listeners;
+use basalt_notify::subscription::Look;
+use basalt_notify::trace::{Audit, Onlookers};
+use basalt_notify::webhook::{Part, Webhooks};
+use basalt_s3::api::S3Api;
+use basalt_s3::auth::{self, Authorizer, Credentials};
+use basalt_s3::bucket::BucketApi;
+use basalt_s3::bucket::replication::config::ReplicationConfig;
+use basalt_s3::events::Notifier;
+use basalt_s3::limits::memory;
+use basalt_s3::limits::spool::Spool;
+use basalt_s3::limits::throttle::{RequestLimit, Throttle};
+use basalt_s3::limits::timeouts::Patience;
+use basalt_s3::object::ObjectApi;
+use basalt_s3::protocol::endpoint::Endpoint;
+use basalt_s3::protocol::virtual_hosts::Domains;
+use basalt_s3::stats::{self, Counts};
+use basalt_services::remote::RemoteClient;
+use basalt_services::replication::scheduler::Replicator;
+use basalt_services::sites::SiteReplicator;
+use basalt_services::tiers::Tiers;
+use basalt_settings::{Adjustable, Basis};
+use basalt_store::Store;
+use basalt_store::wrapping::WrappingKeys;
+use basalt_transport::outbound::{Dialer, Service, Transport};
+use basalt_wire::allowed_origins::Origins;
+use basalt_wire::public_url::PublicUrl;
+use basalt_wire::trusted_proxies::TrustedProxies;
+use futures_util::future::{LocalBoxFuture, join};
+
+use crate::console::Site;
+use crate::sts::TokenService;
+
+pub use console_api::Console;
+
+/// Operator settings for the S3 endpoint.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub credentials: Credentials,
+    /// What the secrets of the users who are kept in the store, and the key of encrypted objects, are sealed under.
+    pub wrapping: WrappingKeys,
+    pub basis: Arc<Basis>,
+    /// Those beside root.
+    pub users: Vec<User>,
+    /// `None`: clients may sign for any region.
+    pub region: Option<String>,
+    /// Requests may be signed by version 2 too.
+    pub takes_version_2: bool,
+    /// How clients speak to this server: `http` or `https`.
+    pub scheme: &'static str,
+    pub public_url: PublicUrl,
+    pub console: Option<Site>,
+    /// Names this server in its answers.
+    pub host_id: String,
+    pub patience: Patience,
+    /// What the requests of one core may hold in memory, apart from object data.
+    pub request_bytes: u64,
+    pub spool: Spool,
+    pub throttle: Throttle,
+    /// Below these a host's name is a bucket's.
+    pub domains: Domains,
+    pub trusted_proxies: TrustedProxies,
+    /// Pages of these may use the server from a browser.
+    pub origins: Origins,
+}
+
+/// What a node does for the S3 endpoints of its cores.
+pub struct Node {
+    pub part: Part,
+    pub health: Box<dyn Fn(Health) -> LocalBoxFuture<'static, HealthAnswer>>,
+    pub metrics: Metrics,
+    /// Answers administrators.
+    pub admin: NodeQueries,
+    pub look: Look,
+    /// Runs what is asked of others.
+    pub errands: Rc<dyn Transport>,
+    /// Leads to those of them that do not speak HTTP.
+    pub lines: Dialer,
+}
+
+/// The S3 endpoint of one core. Clones share it.
+pub struct Server {
+    inner: Rc<Inner>,
+}
+
+struct Inner {
+    // The APIs that requests are routed to.
+    api: S3Api,
+    administration: Rc<AdminApi>,
+    monitoring: Monitoring,
+    tokens: Rc<TokenService>,
+    console: Option<Site>,
+
+    // Shared with these APIs.
+    store: Store,
+    runtime: RuntimeHandle,
+    identities: Identities,
+    settings: basalt_settings::Settings,
+    auth: Rc<Authorizer>,
+    endpoint: Rc<Endpoint>,
+    events: Rc<Notifier>,
+    limit: Rc<RequestLimit>,
+    replicator: Rc<Replicator>,
+    spool: Spool,
+
+    patience: Patience,
+    request_memory: memory::RequestMemory,
+    origins: RefCell<Origins>,
+    tally: Rc<stats::Tally>,
+    onlookers: Rc<Onlookers>,
+    audits: Rc<Webhooks>,
+    reports: Rc<Webhooks>,
+    frost: freeze::Frost,
+    sign_outs: console_api::SignOuts,
+}
+
+impl Clone for Server {
+    fn clone(&self) -> Self {
+        Self { inner: Rc::clone(&self.inner) }
+    }
+}
+
+impl Server {
+    pub fn new(store: Store, configured: Settings, node: Node) -> Self {
+        let runtime = store.runtime().clone();
+        let auth = Rc::new(authorizer(&store, &configured));
+        let identities = auth.identities.clone();
+        let settings = basalt_settings::Settings::new(
+            store.clone(),
+            identities.clone(),
+            Arc::clone(&configured.basis),
+        );
+        let webhooks = |part| Webhooks::new(runtime.clone(), Rc::clone(&node.errands), part);
+        let audits = Rc::new(webhooks(node.part.clone()));
+        let reports = Rc::new(webhooks(Part { core: 0, cores: 1, ..node.part.clone() }));
+        let api = s3_api(&auth, &settings, &configured, &node);
+        let administration = Rc::new(admin_api(&api, &settings, &node));
+        store.carry_with(administration.tiers.carrier());
+        let endpoint = Rc::clone(&api.objects.endpoint);
+        let providers =
+            basalt_transport::outbound::client(&runtime, &node.errands, Service::IdentityProvider);
+        let tokens = Rc::new(TokenService {
+            runtime: runtime.clone(),
+            identities: identities.clone(),
+            auth: Rc::clone(&auth),
+            endpoint: Rc::clone(&endpoint),
+            verifier: openid::Verifier::new(runtime.clone(), providers),
+            directories: Rc::clone(&administration.directories),
+        });
+        let Node { health, metrics, admin, part, .. } = node;
+        let inner = Inner {
+            monitoring: Monitoring { auth: Rc::clone(&auth), health, metrics, admin },
+            events: Rc::clone(&api.events),
+            limit: Rc::clone(&api.limit),
+            replicator: Rc::clone(&administration.replicator),
+            api,
+            administration,
+            tokens,
+            store,
+            runtime,
+            identities,
+            settings,
+            auth,
+            endpoint,
+            audits,
+            reports,
+            console: configured.console,
+            spool: configured.spool,
+            patience: configured.patience,
+            request_memory: memory::RequestMemory::new(configured.request_bytes),
+            origins: RefCell::new(configured.origins),
+            tally: Rc::default(),
+            onlookers: Rc::new(Onlookers::new(part.node)),
+            frost: freeze::Frost::default(),
+            sign_outs: console_api::SignOuts::default(),
+        };
+        Self { inner: Rc::new(inner) }
+    }
+
+    pub fn notifier(&self) -> Rc<Notifier> {
+        Rc::clone(&self.inner.events)
+    }
+
+    pub fn replicator(&self) -> Rc<Replicator> {
+        Rc::clone(&self.inner.replicator)
+    }
+
+    pub fn site_replicator(&self) -> Rc<SiteReplicator> {
+        Rc::clone(&self.inner.administration.sites)
+    }
+
+    pub fn token_service(&self) -> Rc<TokenService> {
+        Rc::clone(&self.inner.tokens)
+    }
+
+    pub fn request_limit(&self) -> &RequestLimit {
+        &self.inner.limit
+    }
+
+    pub fn request_memory(&self) -> &memory::RequestMemory {
+        &self.inner.request_memory
+    }
+
+    pub fn identities(&self) -> &Identities {
+        &self.inner.identities
+    }
+
+    pub fn settings(&self) -> &basalt_settings::Settings {
+        &self.inner.settings
+    }
+
+    /// The webhooks, for the core that ships the node's log.
+    pub fn reports(&self) -> Rc<Webhooks> {
+        Rc::clone(&self.inner.reports)
+    }
+
+    /// The subscribers to this core's events.
+    pub fn listeners(&self) -> &Rc<Listeners> {
+        &self.inner.events.listeners
+    }
+
+    /// The subscribers to this core's request traces.
+    pub fn onlookers(&self) -> &Rc<Onlookers> {
+        &self.inner.onlookers
+    }
+
+    /// Freezes or unfreezes S3 requests.
+    pub fn freeze(&self, is_frozen: bool) {
+        self.inner.frost.set(is_frozen);
+    }
+
+    /// What this core counted so far.
+    pub fn counts(&self) -> Counts {
+        Counts {
+            audits: self.inner.audits.sent(),
+            reports: self.inner.reports.sent(),
+            events: self.inner.events.targets.sent(),
+            endpoints: self.inner.administration.endpoints.borrow().clone(),
+            replicated: self.inner.replicator.replicated.get(),
+            windows: self.store().windows(),
+            ..self.inner.tally.counts()
+        }
+    }
+
+    /// Waits, up to a timeout, until the process can exit without losing audit entries or events.
+    pub async fn settle_webhooks(&self) {
+        join(self.inner.audits.settle(), self.inner.events.targets.settle()).await;
+    }
+
+    pub fn is_trusted_proxy(&self, address: std::net::IpAddr) -> bool {
+        self.inner.auth.trusted_proxies.contains(address)
+    }
+
+    pub fn store(&self) -> &Store {
+        &self.inner.store
+    }
+
+    /// Applies changed settings.
+    pub fn adjust(&self, adjustable: &Adjustable) {
+        self.inner.auth.gate.set_region(adjustable.region.as_deref());
+        self.inner.origins.replace(adjustable.origins.clone());
+        self.inner.limit.requests_max.set(adjustable.requests_max);
+        let (audits, deployment) = (Rc::clone(&self.inner.audits), self.store().deployment());
+        audits.aim(&adjustable.audits);
+        let audit: Option<Audit> = match audits.are_there() {
+            true => Some(Rc::new(move |trace| audits.send(&trace.entry(deployment)))),
+            false => None,
+        };
+        self.inner.onlookers.audit(audit);
+        self.inner.events.targets.aim(&adjustable.events);
+        let targets = adjustable.audits.iter().chain(&adjustable.reports).chain(&adjustable.events);
+        self.inner
+            .administration
+            .endpoints
+            .replace(targets.map(|one| (one.name.clone(), one.origin())).collect());
+    }
+}
+
+fn authorizer(store: &Store, configured: &Settings) -> Authorizer {
+    let Settings { credentials, users, region, wrapping, basis, trusted_proxies, .. } =
+        configured.clone();
+    let root = credentials.access_key().to_owned();
+    let gate = auth::Gate::new(credentials, users, region, configured.takes_version_2);
+    store.wrap_with(wrapping.clone());
+    let identities = Identities::new(
+        store.clone(),
+        &root,
+        gate.declared(),
+        wrapping,
+        Arc::new(basis.environment.clone()),
+    );
+    Authorizer::new(store.clone(), identities, gate, configured.scheme, trusted_proxies)
+}
+
+fn s3_api(
+    auth: &Rc<Authorizer>,
+    settings: &basalt_settings::Settings,
+    configured: &Settings,
+    node: &Node,
+) -> S3Api {
+    let Settings { scheme, public_url, domains, host_id, throttle, spool, .. } = configured.clone();
+    let store = &auth.store;
+    let endpoint = Rc::new(Endpoint { scheme, public_url, domains, host_id });
+    let limit = Rc::new(RequestLimit { throttle, requests_max: Cell::new(None) });
+    let events = Rc::new(Notifier::new(
+        Rc::clone(auth),
+        Rc::clone(&endpoint),
+        settings.clone(),
+        Rc::clone(&node.look),
+        Webhooks::new(store.runtime().clone(), Rc::clone(&node.errands), node.part.clone()),
+        node.part.node.clone(),
+    ));
+    let replication =
+        Rc::new(ReplicationConfig { store: store.clone(), identities: auth.identities.clone() });
+    let buckets = Rc::new(BucketApi {
+        store: store.clone(),
+        auth: Rc::clone(auth),
+        events: Rc::clone(&events),
+        replication: Rc::clone(&replication),
+    });
+    let query = Rc::clone(&node.admin);
+    let objects = ObjectApi {
+        store: store.clone(),
+        auth: Rc::clone(auth),
+        events: Rc::clone(&events),
+        limit: Rc::clone(&limit),
+        endpoint,
+        spool,
+        storage_info: Box::new(move || query(status::Question::StorageInfo)),
+    };
+    S3Api { auth: Rc::clone(auth), limit, events, replication, buckets, objects }
+}
+
+fn admin_api(api: &S3Api, settings: &basalt_settings::Settings, node: &Node) -> AdminApi {
+    let (store, identities) = (&api.auth.store, &api.auth.identities);
+    let client =
+        RemoteClient { runtime: store.runtime().clone(), errands: Rc::clone(&node.errands) };
+    let tiers =
+        Tiers { store: store.clone(), identities: identities.clone(), client: client.clone() };
+    let replicator = Replicator {
+        store: store.clone(),
+        identities: identities.clone(),
+        replication: Rc::clone(&api.replication),
+        client: client.clone(),
+        replicated: Cell::default(),
+    };
+    let sites = SiteReplicator {
+        store: store.clone(),
+        identities: identities.clone(),
+        auth: Rc::clone(&api.auth),
+        events: Rc::clone(&api.events),
+        buckets: Rc::clone(&api.buckets),
+        replication: Rc::clone(&api.replication),
+        client,
+    };
+    AdminApi {
+        store: store.clone(),
+        identities: identities.clone(),
+        auth: Rc::clone(&api.auth),
+        endpoint: Rc::clone(&api.objects.endpoint),
+        events: Rc::clone(&api.events),
+        buckets: Rc::clone(&api.buckets),
+        settings: settings.clone(),
+        tiers: Rc::new(tiers),
+        replicator: Rc::new(replicator),
+        sites: Rc::new(sites),
+        directories: Rc::new(ldap::Client::new(store.runtime().clone(), Rc::clone(&node.lines))),
+        errands: Rc::clone(&node.errands),
+        admin: Rc::clone(&node.admin),
+        look: Rc::clone(&node.look),
+        endpoints: RefCell::default(),
+        census: Census::default(),
+        key_derivation: Arc::default(),
+    }
+}

@@ -1,0 +1,305 @@
+//! Serves the console port: public static files, and the console's API under `/api/`.
+//!
+//! The console is a client of this server that signs requests for the signed-in user ([`relay`]).
+//! It makes no authorization decisions and accesses no objects directly. Only its own files may run
+//! as scripts. Every other response is sandboxed, and none is readable from another origin.
+
+mod archive;
+mod relay;
+mod reply;
+mod sign_in;
+pub mod sign_out;
+mod signing;
+
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::panic::AssertUnwindSafe;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use basalt_admin::metrics::MetricsPage;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::policy::{Action, Home, Policy};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::auth::{Arrival, Payload, parse_decimal};
+use basalt_s3::error::{Code, Failure};
+use basalt_s3::limits::timeouts::Watch;
+use basalt_s3::protocol::body::{Checksums, Expected, RequestBody};
+use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::protocol::target::{Query, Target};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http::header::{ACCEPT, AUTHORIZATION, CONNECTION, HOST, LOCATION, USER_AGENT};
+use http::request::Parts;
+use http::uri::Authority;
+use http::{HeaderMap, Method, StatusCode, Uri};
+use http_body::Body;
+use hyper::body::Incoming;
+use serde_json::json;
+
+use super::Server;
+use crate::console::Site;
+use crate::console::assets::Asset;
+use crate::console::history::History;
+use crate::console::session::PageToken;
+use crate::sts::browser::{RETURN, is_of_console};
+use reply::Reply;
+use signing::Visitor;
+
+pub(super) use sign_out::SignOuts;
+
+/// Of what pages send that is no object.
+const DOCUMENT_BYTES_MAX: usize = 256 << 10;
+
+/// A content security policy that lets a page run in a unique origin.
+pub(super) const APART: &str =
+    "sandbox allow-scripts allow-forms allow-modals allow-popups allow-downloads";
+
+/// The console of a node, on the one core that serves it.
+pub struct Console {
+    pub site: Site,
+    pub history: RefCell<History>,
+    sealings: Permits,
+    archives: Permits,
+}
+
+impl Console {
+    pub fn new(site: Site) -> Self {
+        let (history, sealings, archives) = Default::default();
+        Self { site, history, sealings, archives }
+    }
+}
+
+/// Limits work that starts before authorization. A permit counts until it is dropped.
+#[derive(Default)]
+struct Permits(Arc<()>);
+
+impl Permits {
+    const AT_ONCE: usize = 8;
+
+    fn take(&self) -> Result<Arc<()>, Failure> {
+        let permit = (Arc::strong_count(&self.0) <= Self::AT_ONCE).then(|| Arc::clone(&self.0));
+        permit.ok_or_else(|| Failure::new(Code::SlowDown, "The console is busy; try again later."))
+    }
+}
+
+/// One request to the console, without its body.
+struct Visit {
+    server: Server,
+    console: Rc<Console>,
+    head: Parts,
+    query: Query,
+    arrival: Arrival,
+    watch: Rc<Watch>,
+}
+
+impl Server {
+    pub(super) async fn respond_as_console(
+        &self,
+        console: &Rc<Console>,
+        request: http::Request<Incoming>,
+        peer: IpAddr,
+        watch: &Rc<Watch>,
+    ) -> Reply {
+        let (head, mut body) = request.into_parts();
+        let arrival = self.inner.auth.arrival(&head, peer);
+        watch.comes_from(arrival.peer);
+        let work = async {
+            let visit = Visit {
+                server: self.clone(),
+                console: Rc::clone(console),
+                query: Target::parse("/", head.uri.query())?.query,
+                arrival,
+                head,
+                watch: Rc::clone(watch),
+            };
+            visit.answer(&mut body).await
+        };
+        let outcome = AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|_| {
+            tracing::error!("a request to the console panicked");
+            Err(Failure::new(
+                Code::InternalError,
+                "The request failed because of an internal server error.",
+            ))
+        });
+        let mut reply = outcome.unwrap_or_else(|failure| reply::refusal(&failure));
+        if !body.is_end_stream() {
+            response::set(&mut reply, CONNECTION, "close");
+            watch.leaves_rest();
+        }
+        reply::finish(reply, Rc::clone(watch))
+    }
+
+    /// Whether a request to S3 came by a proxy that serves the console at the same origin, below some path.
+    pub(super) fn is_at_origin_of_console(&self, headers: &HeaderMap) -> bool {
+        let own = self.inner.console.as_ref().and_then(|site| site.shared_host.as_deref());
+        // Proxies add ports, and leave them out.
+        own.is_some_and(|own| host(headers).is_none_or(|one| one.host().eq_ignore_ascii_case(own)))
+    }
+
+    /// Redirects a browser from the S3 port to the console when it opens `/` or returns from a
+    /// console sign-in.
+    pub(super) fn way_to_console(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        headers: &HeaderMap,
+    ) -> Option<Answer> {
+        let site = self.inner.console.as_ref().filter(|_| method == Method::GET)?;
+        let is_meant = match (uri.path(), uri.query()) {
+            ("/", None) => {
+                site.draws_browsers
+                    && !headers.contains_key(AUTHORIZATION)
+                    && text(headers, ACCEPT.as_str())?.contains("text/html")
+                    && text(headers, USER_AGENT.as_str())?.contains("Mozilla")
+            }
+            (RETURN, Some(query)) => is_of_console(query),
+            _ => false,
+        };
+        if !is_meant {
+            return None;
+        }
+        let url = site.url_of_console(self.inner.endpoint.scheme, &host(headers)?)?;
+        let mut answer = response::empty(StatusCode::TEMPORARY_REDIRECT);
+        response::set(&mut answer, LOCATION, &format!("{url}{}", uri.path_and_query()?));
+        Some(answer)
+    }
+}
+
+impl Visit {
+    async fn answer(self, body: &mut Incoming) -> Result<Reply, Failure> {
+        let Some(call) = self.head.uri.path().strip_prefix("/api/") else { return self.file() };
+        let asked = (self.head.method.as_str(), call);
+        let page = self.page_token(asked)?;
+        match asked {
+            ("GET", "session") => return self.tell_session(&page).await,
+            ("POST", "session") => return self.sign_in(&page, body).await,
+            ("DELETE", "session") => return self.sign_out(&page).await,
+            ("POST", "provider") => return self.send_to_provider(&page).await,
+            _ => {}
+        }
+        let Some(visitor) = self.visitor(&page).await? else { return Ok(reply::no_session()) };
+        match asked {
+            ("GET" | "HEAD" | "PUT" | "POST" | "DELETE", "relay") => {
+                self.relay(&visitor, body).await
+            }
+            ("POST", "archive") => self.archive(visitor, body).await,
+            ("POST", "link") => self.link(&visitor),
+            ("POST", "check") => self.check_policy(body).await,
+            ("GET", "figures") => self.figures(&visitor).await,
+            _ => Err(Failure::not_implemented(&format!("The console API call {call:.32}"))),
+        }
+    }
+
+    fn file(&self) -> Result<Reply, Failure> {
+        let (path, query) = (self.head.uri.path(), self.head.uri.query().unwrap_or_default());
+        let reads = matches!(self.head.method, Method::GET | Method::HEAD);
+        let is_signed = self.header("authorization").is_some_and(|one| one.starts_with("AWS"));
+        if !reads || is_signed || self.query.has("X-Amz-Signature") {
+            let text = format!("This is the console; S3 is served at {}.", self.url_of_s3()?);
+            let failure = Failure::new(Code::InvalidArgument, text);
+            return Ok(reply::refusal_of_s3(&failure, path));
+        }
+        Ok(match (Asset::at(path), path) {
+            (Some(asset), _) => reply::asset(asset, &self.head.headers),
+            (None, RETURN) if is_of_console(query) => {
+                reply::redirect(&format!("./#/returned?{query}"))
+            }
+            (None, RETURN) => reply::redirect(&format!("{}{RETURN}?{query}", self.url_of_s3()?)),
+            // Bookmarks of another console, as `/login`.
+            (None, _) => {
+                let depth = path.matches('/').count().saturating_sub(1);
+                reply::redirect(&format!("./{}", "../".repeat(depth)))
+            }
+        })
+    }
+
+    /// It stands in a header, which no other origin can have sent. Where a browser fetches by itself (images, downloads)
+    /// its hash stands in the address, and is good for reading from buckets only.
+    fn page_token(&self, asked: (&str, &str)) -> Result<PageToken, Failure> {
+        let only_reads = match asked {
+            ("GET", "relay") => self.query.get("to").is_some_and(|to| !to.starts_with("/minio/")),
+            other => other == ("POST", "archive"),
+        };
+        let in_address =
+            self.query.get("token").filter(|_| only_reads).and_then(PageToken::of_hash);
+        let token = self.header("x-console-token").and_then(PageToken::parse).or(in_address);
+        // Browsers say so over HTTPS and on loopback.
+        let is_own = matches!(self.header("sec-fetch-site"), None | Some("same-origin" | "none"));
+        token.filter(|_| is_own).ok_or_else(|| {
+            Failure::new(
+                Code::AccessDenied,
+                "This API accepts requests only from the console's own pages.",
+            )
+        })
+    }
+
+    fn link(&self, visitor: &Visitor) -> Result<Reply, Failure> {
+        let (uri, seconds) = (self.relayed_uri()?, self.number("seconds")?);
+        let (url, ends_ms) = visitor.link(&self.url_of_s3()?, &uri, seconds, &self.server)?;
+        Ok(reply::json(&json!({ "url": url, "endsMs": ends_ms })))
+    }
+
+    /// By the reader that will take the policy when it is saved.
+    async fn check_policy(&self, body: &mut Incoming) -> Result<Reply, Failure> {
+        let document = self.read(body, DOCUMENT_BYTES_MAX).await?;
+        let home = self.query.filled("bucket").map_or(Home::User, Home::Bucket);
+        Ok(reply::json(
+            &json!({ "fault": Policy::accept(&document, home).err().map(|flaw| flaw.reason) }),
+        ))
+    }
+
+    /// Metrics and their past, for whoever may read metrics.
+    async fn figures(&self, visitor: &Visitor) -> Result<Reply, Failure> {
+        if !self.standing(visitor).await?.actions.contains(&Action::Prometheus) {
+            return Err(Failure::new(
+                Code::AccessDenied,
+                "Viewing metrics requires the admin:Prometheus permission.",
+            ));
+        }
+        let span_ms = self.number("seconds")?.saturating_mul(1000);
+        let from_ms = self.arrival.now_ms.saturating_sub(span_ms);
+        let metrics = (self.server.inner.monitoring.metrics.page)(MetricsPage::Cluster).await;
+        let samples = self.console.history.borrow().since(from_ms);
+        Ok(reply::json(&json!({ "metrics": metrics, "samples": samples })))
+    }
+
+    fn url_of_s3(&self) -> Result<String, Failure> {
+        if let Some(url) = self.server.inner.endpoint.public_url() {
+            return Ok(url.to_owned());
+        }
+        let host = host(&self.head.headers).ok_or_else(|| unclear("host"))?;
+        Ok(self.console.site.url_of_s3(self.server.inner.endpoint.scheme, &host))
+    }
+
+    async fn read(&self, body: &mut Incoming, bytes_max: usize) -> Result<Bytes, Failure> {
+        let expected = Expected::new(Payload::Unsigned, &self.head.headers, Checksums::BODY)?;
+        let long = || {
+            Failure::new(
+                Code::InvalidRequest,
+                format!("The request body exceeds {bytes_max} bytes."),
+            )
+        };
+        RequestBody::new(body, &self.watch, expected).document_within(bytes_max, long).await
+    }
+
+    fn header(&self, name: &str) -> Option<&str> {
+        text(&self.head.headers, name)
+    }
+
+    fn number(&self, name: &str) -> Result<u64, Failure> {
+        self.query.get(name).and_then(parse_decimal).ok_or_else(|| unclear(name))
+    }
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}
+
+fn host(headers: &HeaderMap) -> Option<Authority> {
+    text(headers, HOST.as_str())?.parse().ok()
+}
+
+fn unclear(what: &str) -> Failure {
+    Failure::new(Code::InvalidRequest, format!("The request's {what} is missing or not valid."))
+}

@@ -1,0 +1,167 @@
+//! Relays requests from console pages to the S3 and admin APIs. Each is signed with the user's key
+//! and enters the normal request path with the browser's address, so it is authenticated,
+//! authorized, counted and audited like any other.
+//!
+//! The target is passed in the `to` parameter, because keys may contain `..`, which browsers would
+//! resolve in a path. Only listed headers pass in either direction. An object's stored content type
+//! never reaches the browser as Content-Type.
+
+use basalt_admin::route::Asked;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::error::{Code, Failure};
+use basalt_s3::protocol::incoming::RawBody;
+use basalt_s3::protocol::response::set;
+use basalt_wire::admin::call::Form;
+use basalt_wire::admin::{encryption, paths};
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT};
+use http::{HeaderMap, HeaderName, Method, Request, Uri};
+use http_body::Body;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+
+use super::reply::{self, Content, Reply};
+use super::signing::Visitor;
+use super::{DOCUMENT_BYTES_MAX, Visit, unclear};
+
+/// Headers that pass beside S3's own `x-amz-*`.
+const ASKED: [&str; 7] = [
+    "content-length",
+    "if-match",
+    "if-none-match",
+    "if-range",
+    "range",
+    "transfer-encoding",
+    "x-minio-force-delete",
+];
+const ANSWERED: [&str; 6] =
+    ["accept-ranges", "connection", "content-length", "content-range", "etag", "last-modified"];
+
+/// Headers that are stored with an object and that browsers would act on. Pages read and write them with the prefix.
+const STORED: [&str; 6] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+];
+const STORED_PREFIX: &str = "x-stored-";
+
+impl Visit {
+    pub(super) async fn relay(
+        &self,
+        visitor: &Visitor,
+        body: &mut Incoming,
+    ) -> Result<Reply, Failure> {
+        let (method, uri) = (self.head.method.clone(), self.relayed_uri()?);
+        let (carries, answers) = forms(&method, &uri);
+        let mut headers =
+            passed(&self.head.headers, |name| match name.strip_prefix(STORED_PREFIX) {
+                Some(stored) => STORED.contains(&stored).then(|| stored.to_owned()),
+                None => {
+                    (ASKED.contains(&name) || name.starts_with("x-amz-")).then(|| name.to_owned())
+                }
+            });
+        let mut reply = if matches!(carries, Form::Sealed) {
+            let body = self.seal(visitor, self.read(body, DOCUMENT_BYTES_MAX).await?).await?;
+            headers.insert(CONTENT_LENGTH, body.len().into());
+            self.ask(visitor, (method, uri, headers), &mut whole_body(body)).await?
+        } else {
+            self.ask(visitor, (method, uri, headers), body).await?
+        };
+        if matches!(answers, Form::Sealed) && reply.status().is_success() {
+            *reply.body_mut() = Content::whole(self.unseal(visitor, reply.body_mut()).await?);
+            reply.headers_mut().remove(CONTENT_LENGTH);
+        }
+        *reply.headers_mut() = passed(reply.headers(), |name| match STORED.contains(&name) {
+            true => Some(format!("{STORED_PREFIX}{name}")),
+            false => {
+                (ANSWERED.contains(&name) || name.starts_with("x-amz-")).then(|| name.to_owned())
+            }
+        });
+        // Browsers tell other images, sound and video by their bytes. Neither type can be a script or a style.
+        let media_type = match self.query.get("as") {
+            Some("svg") => "image/svg+xml",
+            _ => "application/octet-stream",
+        };
+        set(&mut reply, CONTENT_TYPE, media_type);
+        reply::attach(&mut reply, self.query.filled("name").unwrap_or("download"));
+        Ok(reply)
+    }
+
+    pub(super) fn relayed_uri(&self) -> Result<Uri, Failure> {
+        let to = self.query.get("to").filter(|to| to.starts_with('/'));
+        to.and_then(|to| to.parse().ok()).ok_or_else(|| unclear("target"))
+    }
+
+    /// Signs and serves a request. This is the console's only path to the store.
+    pub(super) async fn ask(
+        &self,
+        visitor: &Visitor,
+        head: (Method, Uri, HeaderMap),
+        body: RawBody<'_>,
+    ) -> Result<Reply, Failure> {
+        let mut request = Request::new(body);
+        (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) = head;
+        if let Some(agent) = self.head.headers.get(USER_AGENT) {
+            request.headers_mut().insert(USER_AGENT, agent.clone());
+        }
+        request.extensions_mut().insert(self.arrival);
+        visitor.sign(&mut request, &self.server)?;
+        // The end of an earlier one, for the same archive, has made the connection seem idle.
+        self.watch.request_begins();
+        let (parts, body) = request.into_parts();
+        let answer = self.server.respond(parts, body, self.arrival.peer, &self.watch).await;
+        Ok(answer.map(Content::of))
+    }
+
+    async fn seal(&self, visitor: &Visitor, plain: Bytes) -> Result<Vec<u8>, Failure> {
+        let secret = visitor.secret.clone();
+        let permit = self.console.sealings.take()?;
+        let work = move || {
+            let _held = permit;
+            encryption::seal_fast(secret.reveal(), &plain)
+        };
+        self.server.inner.runtime.aside(work).await.map_err(fault)
+    }
+
+    async fn unseal(&self, visitor: &Visitor, content: &mut Content) -> Result<Vec<u8>, Failure> {
+        let (secret, mut body) = (visitor.secret.clone(), Vec::new());
+        while let Some(bytes) = content.next().await.map_err(fault)? {
+            body.extend_from_slice(&bytes);
+        }
+        let work = move || encryption::unseal(secret.reveal(), body);
+        self.server.inner.runtime.aside(work).await.map_err(fault)?.map_err(fault)
+    }
+}
+
+/// What comes with a call, and what is answered. Pages have no secret to seal or open anything with.
+fn forms(method: &Method, uri: &Uri) -> (Form, Form) {
+    match paths::operation(uri.path()).map(|_| Asked::of(method.as_str(), uri.path())) {
+        Some(Asked::OfIdentities(call)) => (call.carries(), call.answers()),
+        Some(Asked::OfSettings(call)) => (call.carries(), call.answers()),
+        _ => (Form::Plain, Form::Plain),
+    }
+}
+
+/// Those that `called` has a name for, by that name.
+fn passed(headers: &HeaderMap, called: impl Fn(&str) -> Option<String>) -> HeaderMap {
+    let passed = headers.iter().filter_map(|(name, value)| {
+        Some((HeaderName::try_from(called(name.as_str())?).ok()?, value.clone()))
+    });
+    passed.collect()
+}
+
+fn fault(error: impl std::fmt::Display) -> Failure {
+    Failure::new(
+        Code::InternalError,
+        format!("An admin API body could not be encrypted or decrypted: {error}."),
+    )
+}
+
+/// A request body that is in memory.
+pub(super) fn whole_body(bytes: Vec<u8>) -> impl Body<Data = Bytes, Error = hyper::Error> + Unpin {
+    Full::from(bytes).map_err(|never| match never {})
+}

@@ -1,0 +1,264 @@
+//! Creates, verifies and ends console sessions. A session's secret is looked up on every request,
+//! in the same way as for a signed request.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{Temporary, User};
+use basalt_iam::policy::{Action, Scope};
+use basalt_net::mailbox::Mailbox;
+use basalt_notify::trace::Signer;
+use basalt_s3::auth::Head;
+use basalt_s3::error::{Code, Failure};
+use basalt_s3::protocol::target::Target;
+use basalt_wire::secret::Secret;
+use futures_util::future::{Either, select};
+use http::header::{COOKIE, SET_COOKIE};
+use http::{HeaderValue, Request, StatusCode, Uri};
+use hyper::body::Incoming;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::reply::{self, Reply};
+use super::signing::Visitor;
+use super::{Visit, unclear};
+use crate::console::session::{Claimed, LASTS_SECONDS, PageToken, Session};
+use crate::sts::browser::RETURN;
+use crate::sts::pages::name_of;
+
+const SHOWN_BYTES_MAX: usize = 16 << 10;
+/// Whoever is refused waits so long.
+const REFUSAL_TAKES: Duration = Duration::from_millis(500);
+/// Root signs in also while the drives that know the providers do not answer.
+const PROVIDERS_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The credentials presented at sign-in.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Shown {
+    /// An access key, or a name that the directory knows.
+    Secret { name: String, secret: String },
+    /// The sealed attempt, and the query that the provider has sent the browser back with.
+    Code { attempt: String, query: String },
+}
+
+/// The user's admin API identity and permissions. Pages use them to hide actions that would be
+/// denied.
+pub(super) struct Standing {
+    name: String,
+    /// It is a user that the store keeps, and has signed in with that one's own secret.
+    owns_secret: bool,
+    pub(super) actions: Vec<Action>,
+}
+
+impl Visit {
+    /// `None`: there is no session, or it has ended.
+    pub(super) async fn visitor(&self, page: &PageToken) -> Result<Option<Visitor>, Failure> {
+        let Some((visitor, user)) = self.verified(page).await? else { return Ok(None) };
+        let has_ended = self.is_revoked(&visitor.session).await?
+            || self.server.is_signed_out(&user, page, &visitor.session).await?;
+        if has_ended {
+            return Ok(None);
+        }
+        self.watch.authenticated(&user);
+        Ok(Some(visitor))
+    }
+
+    /// Ends the session on the server and in the browser.
+    pub(super) async fn sign_out(&self, page: &PageToken) -> Result<Reply, Failure> {
+        if let Some((visitor, user)) = self.verified(page).await? {
+            self.server.sign_out(&user, page, &visitor.session).await;
+        }
+        Ok(self.keep(page, ""))
+    }
+
+    /// The visitor whose cookie is signed and has not expired, and the user whose key has signed it.
+    async fn verified(&self, page: &PageToken) -> Result<Option<(Visitor, String)>, Failure> {
+        let lines = self.head.headers.get_all(COOKIE).iter();
+        let cookies: Vec<_> = lines.map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
+        let Some(claimed) = Claimed::among(&cookies.join(";"), page) else { return Ok(None) };
+        let found = self.server.inner.auth.secret_of(claimed.names()).await?;
+        Ok(found.and_then(|found| {
+            let session = claimed.verify(page, &found.secret, self.arrival.now_ms)?;
+            Some((
+                Visitor { session, secret: found.secret, expires_ms: found.expires_ms },
+                found.user,
+            ))
+        }))
+    }
+
+    /// Whether the tokens of its user were revoked since it began, or the user was made anew.
+    async fn is_revoked(&self, session: &Session) -> Result<bool, Failure> {
+        let inner = &self.server.inner;
+        if session.session_token.is_some() || inner.auth.gate.is_reserved(&session.access_key) {
+            return Ok(false);
+        }
+        let began_ms = session.ends_ms.saturating_sub(LASTS_SECONDS * 1000);
+        let user = inner.identities.read::<User>(&session.access_key).await?;
+        Ok(user.is_some_and(|user| began_ms <= user.revoked_ms))
+    }
+
+    /// Returns the signed-in user, or else the available sign-in methods.
+    pub(super) async fn tell_session(&self, page: &PageToken) -> Result<Reply, Failure> {
+        // Where it cannot be looked up, root at least can sign in.
+        let Ok(Some(visitor)) = self.visitor(page).await else {
+            let (providers, url) = (self.providers().await, self.console.site.public_url());
+            return Ok(reply::json(&json!({ "providers": providers, "url": url })));
+        };
+        let Standing { name, owns_secret, actions } = self.standing(&visitor).await?;
+        let session = json!({
+            "name": name,
+            "readToken": page.hash(),
+            "ownsSecret": owns_secret,
+            "actions": actions.iter().map(Action::to_string).collect::<Vec<_>>(),
+            "endpoint": self.url_of_s3()?,
+            "version": env!("CARGO_PKG_VERSION"),
+        });
+        Ok(reply::json(&json!({ "session": session })))
+    }
+
+    async fn providers(&self) -> Vec<Value> {
+        let inner = &self.server.inner;
+        let late = pin!(inner.runtime.sleep(PROVIDERS_PATIENCE));
+        let Either::Left((Ok(all), _)) = select(pin!(inner.identities.providers()), late).await
+        else {
+            return Vec::new();
+        };
+        let offered = all.openid.iter().filter(|one| one.client.is_offered);
+        offered.map(|one| json!({ "name": one.name, "title": one.client.title })).collect()
+    }
+
+    pub(super) async fn standing(&self, visitor: &Visitor) -> Result<Standing, Failure> {
+        let mut request = Request::new(());
+        visitor.sign(&mut request, &self.server)?;
+        let (target, headers) = (&Target::parse("/", None)?, request.headers());
+        let mut head = Head { method: "GET", target, headers, body_sha256: None, claimant: None };
+        let claimant = self.server.inner.auth.claimant(&head).await?;
+        head.claimant = claimant.as_ref();
+        let administrator =
+            self.server.inner.auth.gate.administrator(&head, self.arrival, self.arrival.now_ms)?;
+        let verdict = |action, about| administrator.verdict(action, &about);
+        let asking = administrator.asking_by(&verdict);
+        let may = |action: &Action| action.scope() == Scope::Administration && asking.may(*action);
+        Ok(Standing {
+            name: asking.guest.map_or(asking.user, name_of).to_owned(),
+            owns_secret: claimant.is_some() && asking.user == asking.access_key,
+            actions: Action::ALL.iter().copied().filter(may).collect(),
+        })
+    }
+
+    pub(super) async fn sign_in(
+        self,
+        page: &PageToken,
+        body: &mut Incoming,
+    ) -> Result<Reply, Failure> {
+        let shown = self.read(body, SHOWN_BYTES_MAX).await?;
+        let shown = serde_json::from_slice(&shown).map_err(|_| unclear("body"))?;
+        let (runtime, page) = (self.server.inner.runtime.clone(), page.clone());
+        let (telling, told) = futures_channel::oneshot::channel();
+        // Who hangs up is accounted for all the same, and shortens no wait that follows a wrong password.
+        runtime.spawn(async move { drop(telling.send(self.judge(&page, shown).await)) });
+        told.await.map_err(|_| Failure::new(Code::InternalError, "The sign-in was interrupted."))?
+    }
+
+    async fn judge(&self, page: &PageToken, shown: Shown) -> Result<Reply, Failure> {
+        let outcome = match shown {
+            Shown::Secret { name, secret } => self.by_secret(&name, Secret::new(secret)).await,
+            Shown::Code { attempt, query } => {
+                let (sealed, query) =
+                    ((&*page.purpose(), &*attempt), Target::parse("/", Some(&query))?.query);
+                let made =
+                    self.server.inner.tokens.end_for_console(sealed, &query, self.arrival).await;
+                made.map(|made| self.guest(made))
+            }
+        };
+        self.account_for(&outcome).await;
+        if outcome.is_err() {
+            self.server.inner.runtime.sleep(REFUSAL_TAKES).await;
+        }
+        let Visitor { session, secret, .. } = outcome?;
+        Ok(self.keep(page, &session.signed(page, &secret)))
+    }
+
+    /// The directory is never shown what was meant as a user's secret. A further access key does not hide a person of the
+    /// directory with the same name, because any user can choose the name of such a key.
+    async fn by_secret(&self, name: &str, shown: Secret) -> Result<Visitor, Failure> {
+        let wrong = || Failure::new(Code::AccessDenied, "The name or the secret is wrong.");
+        match self.server.inner.auth.secret_of((name, None)).await? {
+            Some(found) if found.secret == shown => {
+                let session = self.begin(name.to_owned(), None);
+                Ok(Visitor { session, secret: found.secret, expires_ms: found.expires_ms })
+            }
+            Some(found) if found.user == name => Err(wrong()),
+            Some(_) | None => {
+                let shown = (name, shown.reveal());
+                let made =
+                    self.server.inner.tokens.let_in_to_console(shown, LASTS_SECONDS, self.arrival);
+                made.await?.map(|made| self.guest(made)).ok_or_else(wrong)
+            }
+        }
+    }
+
+    fn guest(&self, made: Temporary) -> Visitor {
+        let session = self.begin(made.access_key, Some(made.token));
+        Visitor { session, secret: made.secret, expires_ms: Some(made.expires_ms) }
+    }
+
+    fn begin(&self, access_key: String, session_token: Option<String>) -> Session {
+        Session { access_key, session_token, ends_ms: self.arrival.now_ms + LASTS_SECONDS * 1000 }
+    }
+
+    /// Traces and audits tell of a sign-in as of a call of the token service.
+    async fn account_for(&self, outcome: &Result<Visitor, Failure>) {
+        let mut head = self.head.clone();
+        head.uri = Uri::from_static("/?Action=ConsoleSignIn");
+        let id = format!("{:016X}", self.server.inner.runtime.random_u64());
+        let Some(traced) = self.server.trace(&head, 0, self.arrival.peer, &id) else { return };
+        traced.asks_for("ConsoleSignIn");
+        let status = match outcome {
+            Ok(visitor) => {
+                let access_key = visitor.session.access_key.clone();
+                let standing = self.standing(visitor).await.ok();
+                traced.is_signed_by(standing.map(|one| Signer { access_key, user: one.name }));
+                StatusCode::OK
+            }
+            Err(failure) => {
+                traced.fails(failure);
+                failure.code.status()
+            }
+        };
+        traced.is_answered(status, Vec::new());
+        traced.ends(0, 0);
+    }
+
+    /// Redirects to an identity provider. Without a configured console URL, providers know only the
+    /// S3 address, which forwards returning browsers.
+    pub(super) async fn send_to_provider(&self, page: &PageToken) -> Result<Reply, Failure> {
+        let site = &self.console.site;
+        let base = match (site.public_url(), site.named) {
+            (Some(url), _) => url.to_owned(),
+            (None, Some(_)) => self.server.inner.endpoint.origin_asked(&self.head.headers),
+            (None, None) => self.url_of_s3()?,
+        };
+        let name = self.query.get("name").unwrap_or_default();
+        let (url, attempt) = self
+            .server
+            .inner
+            .tokens
+            .begin_for_console(name, base + RETURN, &page.purpose())
+            .await?;
+        Ok(reply::json(&json!({ "url": url, "attempt": attempt })))
+    }
+
+    /// Has the browser keep this cookie, or none where it is empty.
+    fn keep(&self, page: &PageToken, value: &str) -> Reply {
+        let is_secure =
+            self.server.inner.endpoint.origin_asked(&self.head.headers).starts_with("https:");
+        let mut reply = reply::json(&json!({}));
+        for cookie in page.cookies(value, is_secure) {
+            reply.headers_mut().append(SET_COOKIE, HeaderValue::try_from(cookie).expect("ASCII"));
+        }
+        reply
+    }
+}

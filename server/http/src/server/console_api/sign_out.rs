@@ -1,0 +1,157 @@
+//! Remembers which sessions were signed out, so that a copy of their cookie and token is refused on every node.
+//!
+//! There is one stored record for each user. Root can use the console while drives are offline, so a sign-out that cannot
+//! be stored holds on this node at once and is stored later, and root's sessions pass while the record cannot be read.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_iam::identity::Kept;
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::error::Failure;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use futures_util::future::{Either, select};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::console::session::{LASTS_SECONDS, PageToken, Session};
+use crate::server::Server;
+
+/// Sessions in one record. One more ends all sessions that began no later than the oldest of these.
+pub const SESSIONS_MAX: usize = 64;
+const DRIVES_TIMEOUT: Duration = Duration::from_secs(2);
+/// After the drives did not answer.
+pub const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// The sessions of one user that were signed out and have not expired.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct SignedOut {
+    /// When each expires, and the hash of its token. Sorted.
+    sessions: Vec<(u64, String)>,
+    /// All sessions that expire up to this time count as signed out.
+    all_until_ms: u64,
+}
+
+impl Kept for SignedOut {
+    const FOLDER: &'static str = "signed-out/";
+}
+
+impl SignedOut {
+    fn of(page: &PageToken, session: &Session) -> Self {
+        Self { sessions: vec![(session.ends_ms, page.hash().to_owned())], all_until_ms: 0 }
+    }
+
+    fn contains(&self, page: &PageToken, session: &Session) -> bool {
+        let is_it =
+            |(ends_ms, token): &(u64, String)| *ends_ms == session.ends_ms && token == page.hash();
+        session.ends_ms <= self.all_until_ms || self.sessions.iter().any(is_it)
+    }
+
+    fn merge(&mut self, other: &Self, now_ms: u64) {
+        self.all_until_ms = self.all_until_ms.max(other.all_until_ms);
+        self.sessions.extend_from_slice(&other.sessions);
+        self.sessions.retain(|(ends_ms, _)| *ends_ms > now_ms);
+        self.sessions.sort();
+        self.sessions.dedup();
+        let surplus = self.sessions.len().saturating_sub(SESSIONS_MAX);
+        if let Some((ends_ms, _)) = self.sessions.drain(..surplus).next_back() {
+            // Any key of the user can sign a cookie with any expiry. That must not end the user's future sessions.
+            self.all_until_ms = self.all_until_ms.max(ends_ms.min(now_ms + LASTS_SECONDS * 1000));
+        }
+    }
+}
+
+/// What one node knows beside the stored records.
+#[derive(Default)]
+pub(crate) struct SignOuts {
+    /// By the name of their record.
+    unstored: RefCell<BTreeMap<String, SignedOut>>,
+    /// Until then, root's requests do not wait for the record again.
+    unreadable_until: Cell<Option<Moment>>,
+}
+
+/// A user's name may be longer than that of a record.
+fn record_name(user: &str) -> String {
+    BASE64.encode(Sha256::digest(user))
+}
+
+impl Server {
+    pub(super) async fn is_signed_out(
+        &self,
+        user: &str,
+        page: &PageToken,
+        session: &Session,
+    ) -> Result<bool, Failure> {
+        let (name, inner) = (record_name(user), &self.inner);
+        let contains = |record: &SignedOut| record.contains(page, session);
+        if inner.sign_outs.unstored.borrow().get(&name).is_some_and(contains) {
+            return Ok(true);
+        }
+        let reading = inner.identities.read::<SignedOut>(&name);
+        if !inner.auth.gate.is_reserved(&session.access_key) {
+            return Ok(reading.await?.as_ref().is_some_and(contains));
+        }
+        let unreadable_until = &inner.sign_outs.unreadable_until;
+        if unreadable_until.get().is_some_and(|until| inner.runtime.now() < until) {
+            return Ok(false);
+        }
+        match self.in_time(reading).await {
+            Some(Ok(record)) => return Ok(record.as_ref().is_some_and(contains)),
+            Some(Err(_)) | None => {
+                unreadable_until.set(Some(inner.runtime.now().plus(RETRY_AFTER)))
+            }
+        }
+        Ok(false)
+    }
+
+    pub(super) async fn sign_out(&self, user: &str, page: &PageToken, session: &Session) {
+        let (name, added) = (record_name(user), SignedOut::of(page, session));
+        if self.store_sign_outs(&name, &added).await {
+            return;
+        }
+        tracing::warn!(
+            user,
+            "a console sign-out cannot be written to the drives: other nodes accept the session until the drives are back"
+        );
+        let mut unstored = self.inner.sign_outs.unstored.borrow_mut();
+        if !unstored.contains_key(&name) {
+            self.inner.runtime.spawn(self.clone().store_sign_outs_later(name.clone()));
+        }
+        unstored.entry(name).or_default().merge(&added, self.inner.runtime.wall().0);
+    }
+
+    async fn store_sign_outs_later(self, name: String) {
+        let unstored = &self.inner.sign_outs.unstored;
+        loop {
+            self.inner.runtime.sleep(RETRY_AFTER).await;
+            let added = unstored.borrow()[&name].clone();
+            let is_stored = self.store_sign_outs(&name, &added).await;
+            if is_stored && unstored.borrow()[&name].sessions == added.sessions {
+                unstored.borrow_mut().remove(&name);
+                return;
+            }
+        }
+    }
+
+    /// Whether it succeeded.
+    async fn store_sign_outs(&self, name: &str, added: &SignedOut) -> bool {
+        let add = |before: Option<SignedOut>| {
+            let mut record = before.unwrap_or_default();
+            record.merge(added, self.inner.runtime.wall().0);
+            Ok::<_, Infallible>(Some(record))
+        };
+        matches!(self.in_time(self.inner.identities.change(name, add)).await, Some(Ok(())))
+    }
+
+    async fn in_time<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        match select(pin!(work), pin!(self.inner.runtime.sleep(DRIVES_TIMEOUT))).await {
+            Either::Left((outcome, _)) => Some(outcome),
+            Either::Right(_) => None,
+        }
+    }
+}

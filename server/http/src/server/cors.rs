@@ -1,0 +1,177 @@
+//! Handles CORS preflight requests and response headers. A bucket's CORS rules apply if it has any,
+//! otherwise the server's allowed origins. No response depends on cookies, so an allowed origin
+//! gains no access beyond its signature.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::bucket::configuration::Configuration;
+use basalt_s3::bucket::cors::{METHODS, Rules, Wish};
+use basalt_s3::error::{Code, Failure};
+use basalt_s3::protocol::request::check_bucket_name;
+use basalt_s3::protocol::response::{self, Answer};
+use basalt_s3::protocol::target::Target;
+use basalt_s3::protocol::virtual_hosts::Domains;
+use basalt_store::Error;
+use basalt_wire::allowed_origins::Origins;
+use http::header::{
+    ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
+    ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY,
+};
+use http::{HeaderMap, HeaderName, Method, StatusCode, Uri};
+
+use super::Server;
+
+/// How long a browser may remember what it was told, in seconds.
+const MAX_AGE: &str = "600";
+
+/// A cross-origin request.
+pub(super) struct Page {
+    origin: String,
+    /// The one that it asks for; a preflight may name none.
+    method: Option<String>,
+    is_preflight: bool,
+    /// The headers that it asks for.
+    headers: Option<String>,
+    bucket: Option<String>,
+}
+
+impl Page {
+    /// Returns `None` unless the request is cross-origin.
+    pub(super) fn of(
+        method: &Method,
+        uri: &Uri,
+        headers: &HeaderMap,
+        domains: &Domains,
+    ) -> Option<Self> {
+        let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        let origin = text(ORIGIN).filter(|origin| !origin.is_empty())?.to_owned();
+        let is_preflight = *method == Method::OPTIONS;
+        // As S3 has it, what a request says that it asks for counts where it is no preflight, too.
+        let names = headers.get(ACCESS_CONTROL_REQUEST_HEADERS);
+        let names = names.map(|names| String::from_utf8_lossy(names.as_bytes()).into_owned());
+        let own = Some(method.as_str()).filter(|_| !is_preflight);
+        let method = text(ACCESS_CONTROL_REQUEST_METHOD).or(own);
+        let target = match domains.bucket(headers) {
+            Some(bucket) => Target::hosted(bucket, uri.path(), None),
+            None => Target::parse(uri.path(), None),
+        };
+        // What names no bucket goes by the server's rules; it fails for its own reasons.
+        let bucket = target.ok().and_then(|target| target.bucket);
+        let bucket = bucket.filter(|name| check_bucket_name(name).is_ok());
+        let method = method.map(str::to_owned);
+        Some(Self { origin, method, is_preflight, headers: names, bucket })
+    }
+
+    fn wish(&self) -> Option<Wish<'_>> {
+        let method = self.method.as_deref()?;
+        Some(Wish { origin: &self.origin, method, headers: self.headers.as_deref() })
+    }
+}
+
+impl Server {
+    /// Handles a CORS preflight request, which is unsigned.
+    pub(super) async fn preflight(&self, page: Option<&Page>) -> Result<Answer, Failure> {
+        let page = page.ok_or_else(|| {
+            let text = "Insufficient information. Origin request header needed.";
+            Failure::new(Code::BadRequest, text)
+        })?;
+        let wish = page.wish().filter(|wish| METHODS.contains(&wish.method)).ok_or_else(|| {
+            let method = page.method.as_deref().unwrap_or("null");
+            Failure::new(
+                Code::BadRequest,
+                format!("Invalid Access-Control-Request-Method: {method}"),
+            )
+        })?;
+        let is_name =
+            |name: &str| name.is_empty() || HeaderName::from_bytes(name.as_bytes()).is_ok();
+        let mut names = wish.headers.unwrap_or_default().split(',');
+        if let Some(name) = names.find(|name| !is_name(name.trim())) {
+            let text =
+                format!("Access-Control-Request-Headers \"{name}\" contains invalid character.");
+            return Err(Failure::new(Code::BadRequest, text));
+        }
+        let is_allowed = match self.rules(page).await? {
+            Some(rules) => rules.find(wish).is_some(),
+            None => self.inner.origins.borrow().allow(wish.origin),
+        };
+        if !is_allowed {
+            let text =
+                "The CORS rules do not allow this combination of origin, method and headers.";
+            return Err(Failure::new(Code::AccessForbidden, text).with("Method", wish.method));
+        }
+        // What the page may do is told by `open_to_page`, as for every answer.
+        Ok(response::empty(StatusCode::OK))
+    }
+
+    /// Lets a page read the answer, where the rules of the bucket or the server let it.
+    pub(super) async fn open_to_page(&self, answer: &mut Answer, page: &Page) {
+        let Some(wish) = page.wish() else { return };
+        match self.rules(page).await {
+            Ok(Some(rules)) => {
+                if let Some(rule) = rules.find(wish) {
+                    rule.open(answer, wish);
+                }
+            }
+            Ok(None) if self.inner.origins.borrow().allow(wish.origin) => {
+                open_with_all_headers(answer, page)
+            }
+            Ok(None) => {}
+            // Nothing is opened by rules that nobody could read.
+            Err(failure) => {
+                tracing::debug!(message = %failure.message, "the bucket's CORS rules could not be read")
+            }
+        }
+    }
+
+    /// Those of the bucket, where it is there and has some.
+    async fn rules(&self, page: &Page) -> Result<Option<Rules>, Failure> {
+        let Some(bucket) = &page.bucket else { return Ok(None) };
+        let which = Configuration::Cors;
+        match self.store().bucket_setting(bucket, which.setting()).await {
+            Ok(None) => Ok(None),
+            Ok(Some(kept)) => Rules::parse(&kept).map(Some).map_err(|_| which.unreadable()),
+            Err(Error::NoSuchBucket) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Lets a page read the answer, with all of its headers.
+fn open_with_all_headers(answer: &mut Answer, page: &Page) {
+    if page.is_preflight && answer.status() == StatusCode::OK {
+        response::set(
+            answer,
+            ACCESS_CONTROL_ALLOW_METHODS,
+            page.method.as_deref().unwrap_or_default(),
+        );
+        if let Some(names) = &page.headers {
+            response::set(answer, ACCESS_CONTROL_ALLOW_HEADERS, names);
+        }
+        response::set(answer, ACCESS_CONTROL_MAX_AGE, MAX_AGE);
+    }
+    let names: Vec<&str> = answer.headers().keys().map(http::HeaderName::as_str).collect();
+    let names = names.join(", ");
+    response::set(answer, ACCESS_CONTROL_EXPOSE_HEADERS, &names);
+    response::set(answer, ACCESS_CONTROL_ALLOW_ORIGIN, &page.origin);
+    response::set(answer, ACCESS_CONTROL_ALLOW_CREDENTIALS, "true");
+    response::set(answer, VARY, "Origin");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origins_are_matched_by_pattern() {
+        let origins = Origins::parse("https://a.example, https://*.b.example,http://localhost:*");
+        for origin in ["https://a.example", "https://x.b.example", "http://localhost:3000"] {
+            assert!(origins.allow(origin), "{origin}");
+        }
+        for origin in ["https://a.example.evil", "http://a.example", "https://b.example", ""] {
+            assert!(!origins.allow(origin), "{origin}");
+        }
+        assert!(Origins::default().allow("null"));
+        assert!(!Origins::parse("").allow("https://a.example"));
+    }
+}

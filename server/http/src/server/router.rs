@@ -1,0 +1,347 @@
+//! Takes one request from its head to its response. There is always a response: an error becomes an
+//! XML document, and a panic is logged and becomes InternalError.
+
+use std::net::IpAddr;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::rc::Rc;
+
+use basalt_admin::monitoring::Question;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_notify::trace::redact;
+use basalt_s3::auth::{self, Arrival, Head};
+use basalt_s3::error::{Code, Failure};
+use basalt_s3::limits::timeouts::Watch;
+use basalt_s3::protocol::attributes;
+use basalt_s3::protocol::body::document;
+use basalt_s3::protocol::incoming::{Incoming, RawBody};
+use basalt_s3::protocol::response::{self, Answer, AnswerBody};
+use basalt_s3::protocol::target::Target;
+use basalt_s3::stats::Flight;
+use basalt_wire::admin::paths;
+use basalt_wire::client_address::ClientAddress;
+use basalt_wire::date;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use http::header::{CONNECTION, CONTENT_SECURITY_POLICY, DATE, EXPECT, HOST, HeaderName, SERVER};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, Version};
+use http_body::Body;
+
+use super::{Server, console_api, cors};
+use crate::sts::browser::Step;
+use crate::sts::{self, pages};
+
+/// S3's limit for names and values of headers together, in bytes.
+const HEADERS_BYTES_MAX: usize = 8 << 10;
+/// Enough for a presigned listing with a session token, whose prefix and marker are longest keys, percent-encoded.
+const URI_BYTES_MAX: usize = 16 << 10;
+
+impl Server {
+    pub(super) fn respond<'a>(
+        &'a self,
+        parts: Parts,
+        body: RawBody<'a>,
+        peer: IpAddr,
+        watch: &'a Rc<Watch>,
+    ) -> LocalBoxFuture<'a, Answer> {
+        // Boxed, so that the request path is compiled once and an idle connection does not hold its state.
+        Box::pin(self.handle(parts, body, peer, watch))
+    }
+
+    async fn handle(
+        &self,
+        mut parts: Parts,
+        body: RawBody<'_>,
+        peer: IpAddr,
+        watch: &Rc<Watch>,
+    ) -> Answer {
+        // Audits, the region and origins go by what is stored.
+        if self.inner.settings.are_unread() && Question::of(&parts.method, &parts.uri).is_none() {
+            Box::pin(self.inner.settings.await_start()).await;
+        }
+        let id = self.inner.runtime.random_u64();
+        let request_id = format!("{id:016X}");
+        let began = self.inner.runtime.now();
+        let head_bytes = head_bytes(&parts);
+        self.inner.tally.received(head_bytes);
+        let addressed = settle_host(parts.version, &parts.uri, &mut parts.headers);
+        let arrival = self.inner.auth.arrival(&parts, peer);
+        watch.comes_from(arrival.peer);
+        let traced = self.trace(&parts, head_bytes, arrival.peer, &request_id);
+        let flight = Flight::new(&self.inner.tally, traced);
+        let (method, uri) = (parts.method, parts.uri);
+        let mut body = Incoming::new(body, &flight);
+        let expects_continue = parts.headers.contains_key(EXPECT);
+        let page = cors::Page::of(&method, &uri, &parts.headers, &self.inner.endpoint.domains);
+        let condition = attributes::failing_condition(&parts.headers);
+        let hosted = self.inner.endpoint.domains.bucket(&parts.headers);
+        let is_administration = self.is_administration(&uri, &parts.headers);
+        let is_for_token = hosted.is_none() && sts::is_meant(&method, &uri, &parts.headers);
+        let is_sign_in = hosted.is_none() && Step::of(&method, &uri).is_some();
+        let is_beside_console = self.is_at_origin_of_console(&parts.headers);
+        let bucket = hosted.clone();
+        let outcome = {
+            // Pinned where it is made: it is large, and would be copied.
+            let work = pin!(async {
+                addressed?;
+                self.route((&method, &uri, parts.headers), bucket, (id, arrival), &mut body, watch)
+                    .await
+            });
+            AssertUnwindSafe(work).catch_unwind().await
+        };
+        let outcome = outcome.unwrap_or_else(|_| {
+            tracing::error!(%method, path = uri.path(), request_id, "a request panicked");
+            Err(Failure::new(
+                Code::InternalError,
+                "The request failed because of an internal server error.",
+            ))
+        });
+        let outcome = hold_response(outcome, watch, &method);
+        // Who uploads from a pipe may have nothing to send for long, and is not kept waiting for a refusal.
+        let is_urgent = outcome.is_err() && body.is_open() && !is_administration;
+        if !body.ended && !expects_continue && !is_urgent {
+            flight.gives_up_ticket();
+            body.drain(watch).await;
+        }
+        let mut answer = outcome.unwrap_or_else(|mut failure| {
+            flight.fails(failure.code);
+            if let Some(traced) = flight.traced() {
+                traced.fails(&failure);
+            }
+            if let Some(condition) = condition.filter(|_| failure.code == Code::PreconditionFailed)
+            {
+                failure = failure.with("Condition", condition);
+            }
+            if let Ok(target) = Target::of(hosted, &uri) {
+                failure = failure.of_request(&method, &target);
+            }
+            match is_administration {
+                true => self.inner.administration.administrators_refusal(
+                    &failure,
+                    uri.path(),
+                    &request_id,
+                ),
+                false if is_sign_in => pages::refusal(&failure),
+                false if is_for_token => sts::refusal(&failure, &request_id),
+                false => self.refusal(&failure, uri.path(), &request_id),
+            }
+        });
+        if method == Method::HEAD {
+            *answer.body_mut() = AnswerBody::empty();
+        }
+        // A client that waits for a 100 and gets a final answer instead may not know whether to
+        // send its body: with an empty one, some take the next answer for this one.
+        let ended = body.ended;
+        if !ended || (expects_continue && body.began_ended) {
+            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        if !ended {
+            watch.leaves_rest();
+        }
+        self.complete_headers(&mut answer, &request_id);
+        if is_beside_console {
+            let apart = HeaderValue::from_static(console_api::APART);
+            answer.headers_mut().append(CONTENT_SECURITY_POLICY, apart);
+        }
+        // What goes by a cookie is open to no other page.
+        if let Some(page) = page.filter(|_| !is_sign_in) {
+            self.open_to_page(&mut answer, &page).await;
+        }
+        answer.body_mut().ends_request_of(Rc::clone(watch));
+        flight.is_answered(answer.status(), self.inner.runtime.now().since(began));
+        if let Some(traced) = flight.traced() {
+            traced.is_answered(answer.status(), redact::headers(answer.headers()));
+        }
+        answer.body_mut().ends(flight);
+        answer
+    }
+
+    /// The response for a client that exceeds the connection limit.
+    pub(super) fn turned_away(&self, head: &Parts, peer: IpAddr) -> Answer {
+        let request_id = format!("{:016X}", self.inner.runtime.random_u64());
+        let text = "Too many connections are open; use fewer, or try again later.";
+        let failure = Failure::new(Code::SlowDown, text);
+        let mut answer = self.refusal(&failure, head.uri.path(), &request_id);
+        answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        self.complete_headers(&mut answer, &request_id);
+        if let Some(traced) = self.trace(head, head_bytes(head), peer, &request_id) {
+            traced.fails(&failure);
+            traced.is_answered(answer.status(), redact::headers(answer.headers()));
+            answer.body_mut().ends(Flight::new(&self.inner.tally, Some(traced)));
+        }
+        answer
+    }
+
+    fn complete_headers(&self, answer: &mut Answer, request_id: &str) {
+        response::set(answer, HeaderName::from_static("x-amz-request-id"), request_id);
+        response::set(answer, HeaderName::from_static("x-amz-id-2"), &self.inner.endpoint.host_id);
+        answer.headers_mut().insert(SERVER, HeaderValue::from_static("Basalt"));
+        response::set(answer, DATE, &date::http(self.inner.runtime.wall().0));
+    }
+
+    fn refusal(&self, failure: &Failure, path: &str, request_id: &str) -> Answer {
+        tracing::debug!(path, request_id, code = failure.code.name(), message = %failure.message);
+        let document = failure.document(path, request_id, &self.inner.endpoint.host_id);
+        let mut answer = response::xml(document);
+        *answer.status_mut() = failure.code.status();
+        for (name, value) in &failure.headers {
+            answer.headers_mut().insert(name, value.clone());
+        }
+        answer
+    }
+
+    /// From the raw head to the operation.
+    async fn route(
+        &self,
+        (method, uri, headers): (&Method, &Uri, HeaderMap),
+        hosted: Option<String>,
+        (id, arrival): (u64, Arrival),
+        body: &mut Incoming<'_>,
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
+        check_limits(uri, &headers)?;
+        if hosted.is_none()
+            && let Some(question) = Question::of(method, uri)
+        {
+            return self.inner.monitoring.tell(question, &headers, arrival).await;
+        }
+        if hosted.is_none()
+            && let Some(answer) = self.way_to_console(method, uri, &headers)
+        {
+            return Ok(answer);
+        }
+        if let Some(step) = Step::of(method, uri).filter(|_| hosted.is_none()) {
+            return self.inner.tokens.sign_in_browser(step, uri, &headers, arrival).await;
+        }
+        if *method == Method::OPTIONS {
+            let page = cors::Page::of(method, uri, &headers, &self.inner.endpoint.domains);
+            return self.preflight(page.as_ref()).await;
+        }
+        let held = match auth::leaves_out_hash(&headers) {
+            true => {
+                // Boxed, so that other requests do not carry its state.
+                Box::pin(self.unsaid_hash((method, uri, &headers), arrival, body, watch)).await?
+            }
+            false => None,
+        };
+        let body_sha256 = held.as_deref();
+        if sts::is_meant(method, uri, &headers) && hosted.is_none() {
+            let head = (&headers, body_sha256);
+            return self.inner.tokens.make_token(uri, head, arrival, body, watch).await;
+        }
+        if self.is_administration(uri, &headers) {
+            let head = (&headers, body_sha256);
+            return self
+                .inner
+                .administration
+                .administer((method, uri), head, arrival, body, watch)
+                .await;
+        }
+        self.inner.frost.passes().await;
+        let target = Target::of(hosted, uri)?;
+        self.inner
+            .api
+            .serve((method, target, headers), body_sha256, (id, arrival), body, watch)
+            .await
+    }
+
+    /// The hash that a signature covers and does not state. The body waits meanwhile: a long one only if nothing else
+    /// is in the way of its signature.
+    async fn unsaid_hash(
+        &self,
+        (method, uri, headers): (&Method, &Uri, &HeaderMap),
+        arrival: Arrival,
+        body: &mut Incoming<'_>,
+        watch: &Watch,
+    ) -> Result<Option<String>, Failure> {
+        let held = body.hold(watch).await?;
+        let hosted = self.inner.endpoint.domains.bucket(headers);
+        if held.is_some() || (hosted.is_none() && sts::is_meant(method, uri, headers)) {
+            return Ok(held);
+        }
+        let (method, target) = (method.as_str(), &Target::of(hosted, uri)?);
+        let mut head = Head { method, target, headers, body_sha256: None, claimant: None };
+        let claimant = self.inner.auth.claimant(&head).await?;
+        head.claimant = claimant.as_ref();
+        let is_administration = self.is_administration(uri, headers);
+        let takes_body = matches!(method, "PUT" | "POST");
+        match takes_body
+            && self.inner.auth.gate.awaits_hash(&head, arrival.now_ms, is_administration)?
+        {
+            true => {
+                let spool = (&self.inner.spool, ClientAddress::of(arrival.peer));
+                body.spool(spool, &self.inner.runtime, watch).await.map(Some)
+            }
+            false => Ok(None),
+        }
+    }
+
+    /// Whether the request is for the admin API. In a virtual-host request the path is always an
+    /// object key.
+    pub fn is_administration(&self, uri: &Uri, headers: &HeaderMap) -> bool {
+        paths::operation(uri.path()).is_some()
+            && self.inner.endpoint.domains.bucket(headers).is_none()
+    }
+}
+
+/// Replaces what a request has reserved by the size of its response. Only a read is refused for lack of memory here: any
+/// other request has had its effect.
+fn hold_response(
+    outcome: Result<Answer, Failure>,
+    watch: &Watch,
+    method: &Method,
+) -> Result<Answer, Failure> {
+    if let Some(memory) = watch.memory() {
+        let bytes = outcome.as_ref().map_or(0, |answer| answer.body().document_bytes());
+        memory.hold_response(bytes, method == Method::GET)?;
+    }
+    outcome
+}
+
+/// Fails unless a request says in one way which host it is for, and makes its header say that: a target
+/// that names a host overrides it.
+fn settle_host(version: Version, uri: &Uri, headers: &mut HeaderMap) -> Result<(), Failure> {
+    let wrong = |text| Err(Failure::new(Code::BadRequest, text));
+    match headers.get_all(HOST).iter().count() {
+        0 if version == Version::HTTP_11 => return wrong("The request lacks the header Host."),
+        0 | 1 => {}
+        // A server in front may have taken the other one.
+        _ => return wrong("The request has more than one host header."),
+    }
+    if let Some(authority) = uri.authority() {
+        let host = authority.as_str().rsplit('@').next().unwrap_or_default();
+        headers.insert(HOST, HeaderValue::from_str(host).expect("an authority is ASCII"));
+    }
+    Ok(())
+}
+
+fn check_limits(uri: &Uri, headers: &HeaderMap) -> Result<(), Failure> {
+    let uri_bytes = uri.path().len() + uri.query().map_or(0, str::len);
+    if uri_bytes > URI_BYTES_MAX {
+        let text = format!("The URI has {uri_bytes} bytes; {URI_BYTES_MAX} are allowed.");
+        return Err(Failure::new(Code::UriTooLong, text));
+    }
+    // The client does not choose the length of its session token.
+    let counted = headers.iter().filter(|(name, _)| *name != "x-amz-security-token");
+    let bytes: usize = counted.map(|(name, value)| name.as_str().len() + value.len()).sum();
+    if bytes > HEADERS_BYTES_MAX {
+        let text = format!("The headers have {bytes} bytes; {HEADERS_BYTES_MAX} are allowed.");
+        let failure = Failure::new(Code::HeadersTooLarge, text);
+        return Err(failure.with("MaxSizeAllowed", HEADERS_BYTES_MAX.to_string()));
+    }
+    Ok(())
+}
+
+/// As the head came over the wire.
+fn head_bytes(head: &Parts) -> usize {
+    let target = head.uri.path().len() + head.uri.query().map_or(0, |query| query.len() + 1);
+    let lines: usize = head
+        .headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len())
+        .sum();
+    head.method.as_str().len() + target + "  HTTP/1.1\r\n\r\n".len() + lines
+}

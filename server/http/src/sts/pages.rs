@@ -1,0 +1,79 @@
+//! Renders the browser sign-in pages. They run no scripts, load no resources, and cannot be cached
+//! or framed. Each has a unique origin, so an HTML object cannot open and read it.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::Temporary;
+use basalt_iam::providers::openid::Provider;
+use basalt_iam::providers::{Guest, Said};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::error::Failure;
+use basalt_s3::protocol::response::{self, Answer};
+use basalt_wire::date::iso;
+use basalt_wire::percent::encoded;
+use http::StatusCode;
+use http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION, REFERRER_POLICY,
+    X_CONTENT_TYPE_OPTIONS,
+};
+use quick_xml::escape::escape;
+
+use super::browser::BEGINNING;
+
+const CONFINED: &str =
+    "default-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; sandbox";
+
+pub(super) fn choice(providers: &[&Provider]) -> Answer {
+    let lines = providers.iter().map(|one| {
+        let (name, title) = (encoded(&one.name), escape(&one.client.title));
+        format!("<p><a href=\"?provider={name}\">{title}</a></p>")
+    });
+    page(StatusCode::OK, "Sign in", &lines.collect::<Vec<_>>().join("\n"))
+}
+
+pub(super) fn redirect(to: &str) -> Answer {
+    let mut answer = page(StatusCode::SEE_OTHER, "Sign in", "");
+    response::set(&mut answer, LOCATION, to);
+    answer
+}
+
+/// The user's display name.
+pub(crate) fn name_of(guest: &Guest) -> &str {
+    let names = ["jwt:preferred_username", "jwt:email", "ldap:username"];
+    match names.iter().find_map(|name| guest.says.get(*name)) {
+        Some(Said::Text(name)) => name.as_str(),
+        _ => guest.source.subject(),
+    }
+}
+
+pub(super) fn credentials(guest: &Guest, made: &Temporary) -> Answer {
+    let [who, access_key, secret, token] =
+        [name_of(guest), &made.access_key, made.secret.reveal(), &made.token].map(escape);
+    let content = format!(
+        "<p>These credentials of <b>{who}</b> are good until {}. They are shown this once.</p>\n<pre>\n\
+         export AWS_ACCESS_KEY_ID={access_key}\n\
+         export AWS_SECRET_ACCESS_KEY={secret}\n\
+         export AWS_SESSION_TOKEN={token}\n</pre>",
+        iso(made.expires_ms)
+    );
+    page(StatusCode::OK, "Signed in", &content)
+}
+
+pub(crate) fn refusal(failure: &Failure) -> Answer {
+    let why = escape(&*failure.message);
+    let content = format!("<p>{why}</p>\n<p><a href=\"{BEGINNING}\">Begin again</a></p>");
+    page(failure.code.status(), "Not signed in", &content)
+}
+
+/// Title and content are HTML.
+fn page(status: StatusCode, title: &str, content: &str) -> Answer {
+    let mut answer = response::text(format!(
+        "<!DOCTYPE html>\n<html lang=\"en\">\n<title>Basalt: {title}</title>\n<h1>{title}</h1>\n{content}\n</html>\n"
+    ));
+    *answer.status_mut() = status;
+    response::set(&mut answer, CONTENT_TYPE, "text/html; charset=utf-8");
+    response::set(&mut answer, CONTENT_SECURITY_POLICY, CONFINED);
+    response::set(&mut answer, CACHE_CONTROL, "no-store");
+    response::set(&mut answer, REFERRER_POLICY, "no-referrer");
+    response::set(&mut answer, X_CONTENT_TYPE_OPTIONS, "nosniff");
+    answer
+}

@@ -1,0 +1,108 @@
+//! Who asks for administration, and whether it may. Nothing here decides what policies say; it says which
+//! actions a call needs, and where somebody needs none because it is about itself.
+
+use basalt_wire::admin::error::{Reason, Refusal};
+
+use crate::policy::{Action, Verdict};
+use crate::providers::Guest;
+
+pub struct Asking<'a> {
+    /// What signed the request.
+    pub access_key: &'a str,
+    /// Whose that is: a user's name, a guest's or root's.
+    pub user: &'a str,
+    /// Where a provider knows the user, not the store.
+    pub guest: Option<&'a Guest>,
+    pub is_root: bool,
+    /// The access key has a policy of its own that has to allow things as well.
+    pub is_bound: bool,
+    /// What all policies say about an action, bounds included.
+    pub verdict: &'a dyn Fn(Action, About) -> Verdict,
+}
+
+/// What an action is about that policies may ask for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum About {
+    Deployment,
+    /// An access key that is to be good for so many seconds.
+    Lasting(i64),
+    /// The master key of this name.
+    MasterKey(String),
+}
+
+impl Asking<'_> {
+    pub fn may(&self, action: Action) -> bool {
+        (self.verdict)(action, About::Deployment) == Verdict::Allowed
+    }
+
+    /// Fails unless one of them is allowed.
+    pub fn check(&self, actions: &[Action]) -> Result<(), Refusal> {
+        match actions.iter().any(|action| self.may(*action)) {
+            true => Ok(()),
+            false => Err(denied(actions)),
+        }
+    }
+
+    /// As [`Self::check`], where everybody's are asked for. Refused in MinIO's very words: by them `mc` knows that it
+    /// may still ask for those of its own user.
+    pub fn check_for_all(&self, actions: &[Action]) -> Result<(), Refusal> {
+        self.check(actions).map_err(|_| Reason::AccessDenied.into())
+    }
+
+    /// As [`Self::may`], for one master key.
+    pub fn may_with(&self, action: Action, master_key: &str) -> bool {
+        (self.verdict)(action, About::MasterKey(master_key.to_owned())) == Verdict::Allowed
+    }
+
+    /// As [`Self::check`], for one master key.
+    pub fn check_with(&self, action: Action, master_key: &str) -> Result<(), Refusal> {
+        match self.may_with(action, master_key) {
+            true => Ok(()),
+            false => Err(denied(&[action])),
+        }
+    }
+
+    /// As [`Self::check`]; about itself somebody may do whatever is not denied.
+    pub fn check_about(&self, user: &str, action: Action) -> Result<(), Refusal> {
+        self.check_for(user, action, About::Deployment)
+    }
+
+    /// As [`Self::check_about`], where policies are told more.
+    pub fn check_for(&self, user: &str, action: Action, about: About) -> Result<(), Refusal> {
+        match (self.verdict)(action, about) {
+            Verdict::Allowed => Ok(()),
+            Verdict::Silent if user == self.user && !self.is_bound => Ok(()),
+            Verdict::Silent | Verdict::Denied => Err(denied(&[action])),
+        }
+    }
+}
+
+fn denied(actions: &[Action]) -> Refusal {
+    let names: Vec<String> = actions.iter().map(Action::to_string).collect();
+    Refusal::because(Reason::AccessDenied, format!("{} is not allowed", names.join(" or ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn about_itself_somebody_may_do_what_is_not_denied() {
+        let ask = |user: &str, verdict, is_bound| {
+            let verdict = &move |_, _| verdict;
+            let (access_key, name) = ("key-of-alice", "alice");
+            let asking =
+                Asking { access_key, user: name, guest: None, is_root: false, is_bound, verdict };
+            asking.check_about(user, Action::CreateServiceAccount).is_ok()
+        };
+        for (verdict, own, others) in [
+            (Verdict::Allowed, true, true),
+            (Verdict::Silent, true, false),
+            (Verdict::Denied, false, false),
+        ] {
+            assert_eq!(ask("alice", verdict, false), own, "{verdict:?}");
+            assert_eq!(ask("bob", verdict, false), others, "{verdict:?}");
+        }
+        assert!(!ask("alice", Verdict::Silent, true), "whoever is bound needs a permission");
+    }
+}

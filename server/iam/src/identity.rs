@@ -1,0 +1,239 @@
+//! Who there is beside root: users, groups, policies and access keys, kept in the store itself; and what guests may do,
+//! who are known to a provider alone.
+//!
+//! Each is a value of the deployment (`object/value.rs`), changed by whoever read it last. Secrets are sealed at
+//! rest ([`keyring`]). Every core remembers whom it looked up, for as long as nothing changes: [`cache`] says how a
+//! change binds everywhere before it is acknowledged.
+
+mod cache;
+mod federated;
+mod keyring;
+mod ldap_sync;
+mod records;
+mod sessions;
+mod sign_ins;
+mod sites;
+pub mod stored_settings;
+mod subject;
+mod temporary;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use basalt_config::environment::Environment;
+use basalt_config::stored::SecretCipher;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::Store;
+use basalt_store::wrapping::WrappingKeys;
+use basalt_wire::secret::Secret;
+use bytes::Bytes;
+
+use cache::Known;
+
+pub use keyring::Keys;
+pub use records::{AccessKey, DirectoryEntry, Group, Kept, NamedPolicy, RemoteTarget, Tier, User};
+pub use sessions::{Session, Sessions};
+pub use sites::{Address, Membership, SealedEntry, Site};
+pub use subject::{Rights, Subject};
+pub use temporary::{Holder, SESSION_TOKEN_BYTES_MAX, Temporary};
+
+/// Longer ones are nobody's: no record could have them for its name.
+const NAME_BYTES_MAX: usize = 1000;
+/// Changes of one value that lose a race begin anew so many times.
+const RACES_MAX: usize = 16;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Store(#[from] basalt_store::Error),
+    #[error(
+        "the secrets of users were sealed under another key: start once with what was set before, be it root credentials \
+         in BASALT_ROOT_USER_OLD and BASALT_ROOT_PASSWORD_OLD, or MINIO_KMS_SECRET_KEY in BASALT_KMS_SECRET_KEY_OLD"
+    )]
+    Sealed,
+    /// A later release may have written it.
+    #[error("{what} cannot be understood: {reason}")]
+    Unclear { what: String, reason: String },
+}
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Why nothing was changed.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Unchanged<E> {
+    /// Whoever wanted the change does not want it any more, having seen what is there.
+    Refused(E),
+    Failed(Error),
+}
+
+impl<E, F: Into<Error>> From<F> for Unchanged<E> {
+    fn from(error: F) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// The identities as one core sees them. Clones share what is remembered.
+pub struct Identities {
+    store: Store,
+    /// The access key of root, whose further keys have no user.
+    root: Rc<str>,
+    declared: Rc<Declared>,
+    wrapping: Rc<WrappingKeys>,
+    /// Says with the stored settings which providers there are.
+    environment: Arc<Environment>,
+    known: Rc<Known>,
+}
+
+/// Users who are not kept here but declared in a file, by access key.
+pub type Declared = BTreeMap<String, Rc<Subject>>;
+
+impl Clone for Identities {
+    fn clone(&self) -> Self {
+        Self {
+            store: self.store.clone(),
+            root: Rc::clone(&self.root),
+            declared: Rc::clone(&self.declared),
+            wrapping: Rc::clone(&self.wrapping),
+            environment: Arc::clone(&self.environment),
+            known: Rc::clone(&self.known),
+        }
+    }
+}
+
+impl Identities {
+    pub fn new(
+        store: Store,
+        root: &str,
+        declared: Rc<Declared>,
+        wrapping: WrappingKeys,
+        environment: Arc<Environment>,
+    ) -> Self {
+        let (wrapping, known) = (Rc::new(wrapping), Rc::default());
+        Self { store, root: root.into(), declared, wrapping, environment, known }
+    }
+
+    pub fn root(&self) -> &str {
+        &self.root
+    }
+
+    pub fn is_root(&self, name: &str) -> bool {
+        *self.root == *name
+    }
+
+    pub async fn read<T: Kept>(&self, name: &str) -> Result<Option<T>> {
+        if name.len() > NAME_BYTES_MAX {
+            return Ok(None);
+        }
+        match self.store.value(&name_of::<T>(name)).await? {
+            Some(bytes) => self.open(name, &bytes).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// All of a kind, by name. Their secrets stay sealed, and are empty here.
+    pub async fn list<T: Kept>(&self) -> Result<Vec<(String, T)>> {
+        let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
+        while let Some((name, bytes)) = values.next(&self.store).await? {
+            let (one, _) = decode(&name, &bytes, &self.root)?;
+            found.push((name, one));
+        }
+        Ok(found)
+    }
+
+    /// As [`Self::list`], of those in which one of these texts stands, wherever that is. Of very many, few are looked
+    /// into.
+    pub async fn list_with<T: Kept>(&self, texts: &[&str]) -> Result<Vec<(String, T)>> {
+        let written = |text: &&str| serde_json::to_vec(text).expect("a text");
+        // What is root's may stand under a name that it had before.
+        let of_root = texts.contains(&self.root()).then_some(&records::OF_ROOT);
+        let texts: Vec<Vec<u8>> = texts.iter().chain(of_root).map(written).collect();
+        let holds = |bytes: &Bytes, text: &Vec<u8>| bytes.windows(text.len()).any(|at| at == text);
+        let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
+        while let Some((name, bytes)) = values.next(&self.store).await? {
+            if texts.iter().any(|text| holds(&bytes, text)) {
+                let (one, _) = decode(&name, &bytes, &self.root)?;
+                found.push((name, one));
+            }
+        }
+        Ok(found)
+    }
+
+    /// As [`Self::list`], with their secrets.
+    pub async fn list_opened<T: Kept>(&self) -> Result<Vec<(String, T)>> {
+        let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
+        while let Some((name, bytes)) = values.next(&self.store).await? {
+            let one = self.open(&name, &bytes).await?;
+            found.push((name, one));
+        }
+        Ok(found)
+    }
+
+    /// Puts what `change` makes of the present one in its place; none removes it. `change` is asked again where
+    /// somebody else was faster.
+    pub async fn change<T: Kept, E>(
+        &self,
+        name: &str,
+        mut change: impl FnMut(Option<T>) -> std::result::Result<Option<T>, E>,
+    ) -> std::result::Result<(), Unchanged<E>> {
+        if name.len() > NAME_BYTES_MAX {
+            let (what, reason) = ("a name".to_owned(), "it is too long".to_owned());
+            return match change(None).map_err(Unchanged::Refused)? {
+                None => Ok(()),
+                Some(_) => Err(Error::Unclear { what, reason }.into()),
+            };
+        }
+        for _ in 0..RACES_MAX {
+            let before = self.store.value_to_change(&name_of::<T>(name)).await?;
+            let held = match &before.bytes {
+                Some(bytes) => Some(self.open(name, bytes).await?),
+                None => None,
+            };
+            let bytes = match change(held).map_err(Unchanged::Refused)? {
+                Some(value) => Some(self.close(name, value).await?),
+                None => None,
+            };
+            match self.store.change_value(before, bytes).await {
+                Err(basalt_store::Error::Conflict) => {}
+                outcome => return Ok(outcome?),
+            }
+        }
+        Err(basalt_store::Error::Conflict.into())
+    }
+
+    async fn open<T: Kept>(&self, name: &str, bytes: &Bytes) -> Result<T> {
+        let (mut value, sealed) = decode::<T>(name, bytes, &self.root)?;
+        if let Some(sealed) = sealed {
+            let what = name_of::<T>(name);
+            let secret = self.keys().await?.open(&what, &sealed);
+            let reason = "its secret does not open".to_owned();
+            value.set_secret(secret.ok_or(Error::Unclear { what, reason })?);
+        }
+        Ok(value)
+    }
+
+    async fn close<T: Kept>(&self, name: &str, value: T) -> Result<Bytes> {
+        let sealed = match value.secret() {
+            Some(secret) => Some(self.keys().await?.seal(&name_of::<T>(name), secret)),
+            None => None,
+        };
+        Ok(records::encode(&value, sealed))
+    }
+}
+
+/// With its sealed secret, where it has one.
+fn decode<T: Kept>(name: &str, bytes: &Bytes, root: &str) -> Result<(T, Option<String>)> {
+    let unclear = |reason| Error::Unclear { what: name_of::<T>(name), reason };
+    let (mut value, sealed) = records::decode::<T>(bytes).map_err(unclear)?;
+    value.name_root(root);
+    Ok((value, sealed))
+}
+
+/// The name of the value that holds it.
+fn name_of<T: Kept>(name: &str) -> String {
+    format!("{}{name}", T::FOLDER)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,247 @@
+//! What a core remembers of identities, and for how long it may go by that.
+//!
+//! One register, the *revision*, is written anew after every change. A core trusts what it has looked up for a
+//! [`LEASE`] from the moment at which it began to read the revision, and forgets all of it when that has changed.
+//! Whoever changes something writes the revision and then waits for longer than a lease: afterwards no core goes by
+//! what was before, be it on a node that nobody reaches. Only lengths of time are compared, never two clocks.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::Error;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+
+use super::keyring::Keys;
+use super::subject::Subject;
+use super::{Identities, Result};
+use crate::policy::Policy;
+use crate::providers::Providers;
+
+const REVISION: &str = "identity/revision";
+/// For how long a core goes by a revision that it has read.
+const LEASE: Duration = Duration::from_millis(400);
+/// From here on it is read again beside requests, so that these need not wait for it.
+const RENEWED_AFTER: Duration = Duration::from_millis(200);
+/// Longer than a lease by what two clocks may run apart.
+const PUBLISHED_AFTER: Duration = Duration::from_millis(450);
+/// A change whose maker failed before it wrote the revision binds after this and a lease.
+const REMEMBERED_FOR: Duration = Duration::from_secs(59);
+const SUBJECTS_MAX: usize = 100_000;
+/// Of the groups and claims of all cached guests together. Each session has its own copy.
+const GUEST_VALUES_MAX: usize = 100_000;
+const POLICIES_MAX: usize = 10_000;
+
+#[derive(Default)]
+pub(super) struct Known {
+    /// Counts how often everything was forgotten: what was begun to be looked up before is not kept.
+    generation: Cell<u64>,
+    revision: RefCell<Option<Bytes>>,
+    /// When the revision was last begun to be read.
+    read_at: Cell<Option<Moment>>,
+    /// Nothing that is remembered was begun to be looked up before.
+    since: Cell<Option<Moment>>,
+    is_renewing: Cell<bool>,
+    keys: RefCell<Option<Rc<Keys>>>,
+    providers: RefCell<Option<Rc<Providers>>>,
+    /// By access key; `None` is nobody.
+    subjects: RefCell<BTreeMap<String, Option<Rc<Subject>>>>,
+    /// Counts towards [`GUEST_VALUES_MAX`].
+    guest_values: Cell<usize>,
+    /// By name.
+    policies: RefCell<BTreeMap<String, Rc<Policy>>>,
+}
+
+impl Known {
+    pub(super) fn generation(&self) -> u64 {
+        self.generation.get()
+    }
+
+    pub(super) fn keys(&self) -> Option<Rc<Keys>> {
+        self.keys.borrow().clone()
+    }
+
+    pub(super) fn keep_keys(&self, generation: u64, keys: &Rc<Keys>) {
+        if generation == self.generation.get() {
+            *self.keys.borrow_mut() = Some(Rc::clone(keys));
+        }
+    }
+
+    pub(super) fn providers(&self) -> Option<Rc<Providers>> {
+        self.providers.borrow().clone()
+    }
+
+    pub(super) fn keep_providers(&self, generation: u64, providers: &Rc<Providers>) {
+        if generation == self.generation.get() {
+            *self.providers.borrow_mut() = Some(Rc::clone(providers));
+        }
+    }
+
+    pub(super) fn policy(&self, name: &str) -> Option<Rc<Policy>> {
+        self.policies.borrow().get(name).cloned()
+    }
+
+    pub(super) fn keep_policy(&self, generation: u64, name: &str, policy: &Rc<Policy>) {
+        let mut policies = self.policies.borrow_mut();
+        if generation == self.generation.get() && policies.len() < POLICIES_MAX {
+            policies.insert(name.to_owned(), Rc::clone(policy));
+        }
+    }
+
+    fn subject(&self, access_key: &str) -> Option<Option<Rc<Subject>>> {
+        self.subjects.borrow().get(access_key).cloned()
+    }
+
+    fn keep_subject(&self, generation: u64, access_key: &str, subject: &Option<Rc<Subject>>) {
+        if generation != self.generation.get() {
+            return;
+        }
+        let mut subjects = self.subjects.borrow_mut();
+        let guest = subject.as_ref().and_then(|subject| subject.guest.as_ref());
+        let values = guest.map_or(0, |guest| guest.values());
+        if subjects.len() >= SUBJECTS_MAX || self.guest_values.get() + values > GUEST_VALUES_MAX {
+            subjects.clear();
+            self.guest_values.set(0);
+        }
+        self.guest_values.set(self.guest_values.get() + values);
+        subjects.insert(access_key.to_owned(), subject.clone());
+    }
+
+    fn forget(&self) {
+        self.generation.set(self.generation.get() + 1);
+        self.read_at.set(None);
+        *self.keys.borrow_mut() = None;
+        *self.providers.borrow_mut() = None;
+        self.subjects.borrow_mut().clear();
+        self.guest_values.set(0);
+        self.policies.borrow_mut().clear();
+    }
+
+    /// The revision was read, beginning at `began`.
+    fn learn(&self, revision: Option<Bytes>, began: Moment) {
+        let mut held = self.revision.borrow_mut();
+        // Of two that were read at the same time the one that was begun later counts.
+        if self.read_at.get().is_some_and(|at| at > began) {
+            return;
+        }
+        let is_old = self.since.get().is_none_or(|since| began.since(since) >= REMEMBERED_FOR);
+        if *held != revision || is_old {
+            *held = revision;
+            self.forget();
+            self.since.set(Some(began));
+        }
+        self.read_at.set(Some(began));
+    }
+
+    fn age(&self, now: Moment) -> Option<Duration> {
+        self.read_at.get().map(|at| now.since(at))
+    }
+}
+
+impl Identities {
+    /// Whom an access key stands for, as of no earlier than this call.
+    pub async fn subject(&self, access_key: &str) -> Result<Option<Rc<Subject>>> {
+        self.remembered(access_key, self.look_up(access_key)).await
+    }
+
+    /// Whom a session token stands for that comes with this access key, likewise.
+    pub async fn temporary(&self, access_key: &str, token: &str) -> Result<Option<Rc<Subject>>> {
+        // No access key has a slash, and a digest is short whatever somebody sends.
+        let digest = Sha256::digest(token.as_bytes());
+        let name = format!("{access_key}/{}", BASE64.encode(digest));
+        self.remembered(&name, self.look_up_temporary(access_key, token)).await
+    }
+
+    async fn remembered(
+        &self,
+        name: &str,
+        look_up: impl Future<Output = Result<Option<Subject>>>,
+    ) -> Result<Option<Rc<Subject>>> {
+        self.be_current().await?;
+        if let Some(subject) = self.known.subject(name) {
+            return Ok(subject);
+        }
+        let generation = self.known.generation();
+        let subject = look_up.await?.map(Rc::new);
+        self.known.keep_subject(generation, name, &subject);
+        Ok(subject)
+    }
+
+    /// Returns when all changes that were made so far bind on every core of every node.
+    pub async fn publish(&self) -> Result<()> {
+        let runtime = self.store.runtime();
+        let revision = Bytes::copy_from_slice(&runtime.random_u128().to_le_bytes());
+        loop {
+            let before = self.store.value_to_change(REVISION).await?;
+            match self.store.change_value(before, Some(revision.clone())).await {
+                // Whoever was faster may have written it before our change was made.
+                Err(Error::Conflict) => {}
+                outcome => break outcome?,
+            }
+        }
+        self.known.forget();
+        runtime.sleep(PUBLISHED_AFTER).await;
+        Ok(())
+    }
+
+    /// Another one after each change that was published.
+    pub async fn revision(&self) -> Result<Option<Bytes>> {
+        Ok(self.store.value(REVISION).await?)
+    }
+
+    /// Forgets what may have been changed since.
+    pub(super) async fn be_current(&self) -> Result<()> {
+        let age = self.known.age(self.store.runtime().now());
+        match age.filter(|age| *age < LEASE) {
+            None => Ok(self.read_revision().await?),
+            Some(age) => {
+                if age >= RENEWED_AFTER && !self.known.is_renewing.replace(true) {
+                    let this = self.clone();
+                    self.store.runtime().spawn(async move {
+                        // Where it fails, the next request reads it, and tells its sender.
+                        let _ = this.read_revision().await;
+                        this.known.is_renewing.set(false);
+                    });
+                }
+                Ok(())
+            }
+        }
+    }
+
+    async fn read_revision(&self) -> basalt_store::Result<()> {
+        let began = self.store.runtime().now();
+        let revision = self.store.value(REVISION).await?;
+        self.known.learn(revision, began);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_wire::secret::Secret;
+
+    use super::*;
+    use crate::identity::subject::{Owner, Rights};
+    use crate::providers::{Guest, Source};
+
+    #[test]
+    fn the_cache_holds_a_bounded_number_of_groups() {
+        let groups = vec![String::new(); 1000];
+        let source = Source::Ldap { directory: String::new(), user: String::new(), groups };
+        let guest = Some(Rc::new(Guest { name: String::new(), source, says: BTreeMap::new() }));
+        let owner = Owner { name: String::new(), rights: Rights::Of(Vec::new()), guest };
+        let (subject, known) = (Some(Rc::new(owner.by(Secret::default()))), Known::default());
+        for session in 0..GUEST_VALUES_MAX / 1000 {
+            known.keep_subject(0, &session.to_string(), &subject);
+        }
+        assert!(known.subject("0").is_some());
+        known.keep_subject(0, "next", &subject);
+        assert!(known.subject("0").is_none() && known.subject("next").is_some());
+    }
+}

@@ -1,0 +1,68 @@
+//! What people may do whom a provider of identities knows, and not the store. It is decided by the providers and the
+//! policies of the moment: who was let in by a provider that is gone is nobody.
+
+use std::rc::Rc;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::records::DirectoryEntry;
+use super::subject::{Owner, Rights};
+use super::{Error, Identities, Result, stored_settings};
+use crate::policy::Policy;
+use crate::providers::{Guest, Providers, Standing};
+
+/// A user may be in thousands of groups, and each group's policies are one read.
+const READS_AT_ONCE: usize = 64;
+
+impl Identities {
+    /// Those that are switched on, as of no earlier than this call.
+    pub async fn providers(&self) -> Result<Rc<Providers>> {
+        self.be_current().await?;
+        if let Some(providers) = self.known.providers() {
+            return Ok(providers);
+        }
+        let generation = self.known.generation();
+        let unclear =
+            |reason| Error::Unclear { what: "the settings of providers".to_owned(), reason };
+        let mut stored = stored_settings::kept(&self.store).await.map_err(|error| match error {
+            stored_settings::Error::Store(error) => error.into(),
+            other => unclear(format!("{other:?}")),
+        })?;
+        if stored.has_sealed() {
+            let keys = self.keys().await?;
+            stored.open(&*keys);
+        }
+        let providers = Providers::decide(&self.environment.over(stored.as_variables()));
+        let providers = Rc::new(providers.map_err(|error| unclear(error.one_line()))?);
+        self.known.keep_providers(generation, &providers);
+        Ok(providers)
+    }
+
+    /// `None` where its provider is gone.
+    pub async fn guest(&self, guest: &Guest) -> Result<Option<Owner>> {
+        let Some(names) = self.policies_of_guest(guest).await? else { return Ok(None) };
+        let rights = Rights::Of(self.policies_named(names).await?);
+        let (name, guest) = (guest.name.clone(), Some(Rc::new(guest.clone())));
+        Ok(Some(Owner { name, rights, guest }))
+    }
+
+    /// The policies that it goes by.
+    pub async fn rights_of_guest(&self, guest: &Guest) -> Result<Vec<Rc<Policy>>> {
+        let names = self.policies_of_guest(guest).await?.unwrap_or_default();
+        self.policies_named(names).await
+    }
+
+    /// The names of its policies, be there such policies or not.
+    pub async fn policies_of_guest(&self, guest: &Guest) -> Result<Option<Vec<String>>> {
+        let entries = match self.providers().await?.standing(guest) {
+            None => return Ok(None),
+            Some(Standing::Policies(names)) => return Ok(Some(names)),
+            Some(Standing::Entries(entries)) => entries,
+        };
+        let read = entries.iter().map(|dn| self.read::<DirectoryEntry>(dn));
+        let found: Vec<_> = stream::iter(read).buffered(READS_AT_ONCE).try_collect().await?;
+        Ok(Some(found.into_iter().flatten().flat_map(|entry| entry.policies).collect()))
+    }
+}

@@ -1,0 +1,307 @@
+//! The keys that secrets are sealed with at rest. They stand in the store too, wrapped with a key that no drive
+//! has: one that is derived from the root credentials, or the operator's own (`MINIO_KMS_SECRET_KEY`).
+//!
+//! Where a node starts with other credentials, and is told the former ones, a new key is made, every secret is sealed
+//! anew, and the old key is forgotten a while later ([`Identities::renew_keys_at_start`]). The former credentials open
+//! nothing that is kept, nor anything that is left over on a drive: secrets that were superseded stay there, but the keys as
+//! they were wrapped before do not ([`basalt_engine::veil`]).
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use aws_lc_rs::aead::LessSafeKey;
+use aws_lc_rs::hmac;
+use basalt_config::stored::SecretCipher;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::veil::KEYS_OF_SECRETS as KEYS;
+use basalt_net::mailbox::Mailbox;
+use basalt_store::wrapping::{KEY_BYTES, cipher, open, random, seal};
+use basalt_wire::secret::Secret;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::records::{AccessKey, Kept, User};
+use super::{Error, Identities, Result, Unchanged, stored_settings};
+
+/// Between two attempts at a start, while drives are missing or another node is at it.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
+/// What was sealed with a key is written within this time, or never.
+const SLOWEST_WRITE: Duration = Duration::from_secs(600);
+/// So many keys fit a record. There are more than two only where credentials change again within minutes.
+const KEYS_MAX: usize = 16;
+
+/// As the keys stand in the store: the newest first.
+#[derive(Default, Serialize, Deserialize)]
+struct Wrapped {
+    keys: Vec<WrappedKey>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct WrappedKey {
+    id: u32,
+    wrapped: String,
+    /// Drives had veils when it was made. They may keep any other as it was wrapped then: that is renewed once they have.
+    #[serde(default)]
+    is_veiled: bool,
+}
+
+/// The keys, opened. The newest seals, each opens what it has sealed.
+pub struct Keys(Vec<Opened>);
+
+struct Opened {
+    id: u32,
+    seals: LessSafeKey,
+    signs: hmac::Key,
+}
+
+impl Keys {
+    pub(super) fn newest(&self) -> u32 {
+        self.0[0].id
+    }
+
+    /// `None` where that key is gone.
+    pub fn sign(&self, key: u32, text: &str) -> Option<Vec<u8>> {
+        let key = self.0.iter().find(|one| one.id == key)?;
+        Some(hmac::sign(&key.signs, text.as_bytes()).as_ref().to_vec())
+    }
+
+    pub(super) fn verifies(&self, key: u32, text: &str, signature: &[u8]) -> bool {
+        let key = self.0.iter().find(|one| one.id == key);
+        key.is_some_and(|key| hmac::verify(&key.signs, text.as_bytes(), signature).is_ok())
+    }
+}
+
+impl SecretCipher for Keys {
+    fn seal(&self, name: &str, secret: &Secret) -> String {
+        let Opened { id, seals, .. } = &self.0[0];
+        format!("{id:08x}{}", seal(seals, name, secret.reveal().as_bytes()))
+    }
+
+    fn open(&self, name: &str, sealed: &str) -> Option<Secret> {
+        let (id, sealed) = sealed.split_at_checked(8)?;
+        let id = u32::from_str_radix(id, 16).ok()?;
+        let key = self.0.iter().find(|one| one.id == id)?;
+        String::from_utf8(open(&key.seals, name, sealed)?).ok().map(Secret::new)
+    }
+
+    fn is_of_newest(&self, sealed: &str) -> bool {
+        sealed.starts_with(&format!("{:08x}", self.newest()))
+    }
+}
+
+impl Identities {
+    /// The name of the operator's own key, where the keys are wrapped with one.
+    pub fn master_key(&self) -> Option<&str> {
+        self.wrapping.master_key()
+    }
+
+    /// Changes with the credentials of root, or of a user whom a file declares, and tells nothing of them. Of these the
+    /// store keeps nothing by which their tokens could be ended. Others have no mark.
+    pub(super) fn mark_of(&self, name: &str, keys: &Keys) -> Option<String> {
+        let text = if self.is_root(name) {
+            format!("root {name} {:?}", self.wrapping.of_root())
+        } else {
+            format!("declared {name} {}", self.declared.get(name)?.secret.reveal())
+        };
+        Some(BASE64.encode(&keys.sign(keys.newest(), &text).expect("the newest is there")[..12]))
+    }
+
+    /// The keys of this deployment, made where it has none yet.
+    pub async fn keys(&self) -> Result<Rc<Keys>> {
+        // A secret that is sealed with a key that others have forgotten is lost.
+        self.be_current().await?;
+        if let Some(keys) = self.known.keys() {
+            return Ok(keys);
+        }
+        let generation = self.known.generation();
+        let mut has_waited = false;
+        let keys = loop {
+            let before = self.store.value_to_change(KEYS).await?;
+            if let Some(bytes) = &before.bytes {
+                break self.unwrap(bytes)?.0;
+            }
+            if !self.store.veils_values() && !has_waited {
+                self.store.await_veil().await;
+                has_waited = true;
+                continue;
+            }
+            let first = Wrapped { keys: vec![self.make(0)] };
+            match self.store.change_value(before, Some(encode(&first))).await {
+                Ok(()) | Err(basalt_store::Error::Conflict) => {}
+                Err(error) => return Err(error.into()),
+            }
+        };
+        let keys = Rc::new(keys);
+        self.known.keep_keys(generation, &keys);
+        Ok(keys)
+    }
+
+    /// Renews the keys once the drives answer, and one without a veil at the end of an upgrade. Ends when only the newest
+    /// is left. What an operator has to do is logged.
+    pub async fn renew_keys_at_start(self) {
+        loop {
+            let is_upgraded = self.store.veils_values();
+            let renewal = async {
+                let Some(newest) = self.renew_keys().await? else { return Ok(is_upgraded) };
+                self.store.runtime().sleep(SLOWEST_WRITE).await;
+                self.forget_keys_before(newest).await.map(|()| false)
+            };
+            match renewal.await {
+                Ok(true) => return,
+                Ok(false) | Err(Error::Store(_)) => {
+                    self.store.runtime().sleep(RENEWAL_INTERVAL).await
+                }
+                Err(error) => return tracing::error!("users cannot sign in: {error}"),
+            }
+        }
+    }
+
+    /// Whether the newest key was made without a veil, and the next would not be.
+    fn has_outlived(&self, kept: &Wrapped) -> bool {
+        self.store.veils_values() && kept.keys.first().is_some_and(|newest| !newest.is_veiled)
+    }
+
+    /// Seals everything anew where the keys are wrapped with former credentials, or had no veil. Names the newest key if
+    /// there are older ones: those stay, since somebody may be slow to write what they have sealed.
+    pub async fn renew_keys(&self) -> Result<Option<u32>> {
+        let before = self.store.value_to_change(KEYS).await?;
+        let Some(bytes) = &before.bytes else { return Ok(None) };
+        let ((keys, is_former), kept) = (self.unwrap(bytes)?, decode(bytes)?);
+        let is_due = is_former || self.has_outlived(&kept);
+        if !is_due && keys.0.len() == 1 {
+            return Ok(None);
+        }
+        if is_due {
+            // With no room for one more they are only wrapped anew: none may go before all is sealed with the newest.
+            let has_room = kept.keys.len() < KEYS_MAX;
+            if !has_room {
+                tracing::warn!(
+                    "credentials have changed {KEYS_MAX} times in short succession, and secrets keep their key; leave the nodes \
+                     running for ten minutes, then change them once more"
+                );
+            }
+            let new = has_room.then(|| self.make(keys.newest().wrapping_add(1)));
+            let mut renewed = Vec::from_iter(new);
+            for old in kept.keys {
+                let (key, _) =
+                    self.unwrap_key(old.id, &old.wrapped).expect("it was unwrapped just now");
+                renewed.push(WrappedKey { wrapped: self.wrap(old.id, &key), ..old });
+            }
+            self.store.change_value(before, Some(encode(&Wrapped { keys: renewed }))).await?;
+        }
+        // Whoever seals from now on does it with the new key. Whoever wrote that may not have come to say so.
+        self.publish().await?;
+        let newest = self.keys().await?.newest();
+        let sealed = self.seal_all_anew().await?;
+        if is_due || sealed > 0 {
+            tracing::info!(
+                sealed,
+                "secrets of users are sealed anew, with a key that only the present credentials open"
+            );
+        }
+        Ok(Some(newest))
+    }
+
+    /// Where nobody has sealed with them for long. They stay if something turns up that they have sealed.
+    async fn forget_keys_before(&self, newest: u32) -> Result<()> {
+        let sealed = self.seal_all_anew().await?;
+        let before = self.store.value_to_change(KEYS).await?;
+        let mut wrapped = decode(before.bytes.as_ref().expect("nobody removes it"))?;
+        // Another node may have done it, or begun a renewal.
+        if sealed > 0 || wrapped.keys.len() == 1 || wrapped.keys[0].id != newest {
+            return Ok(());
+        }
+        wrapped.keys.truncate(1);
+        self.store.change_value(before, Some(encode(&wrapped))).await?;
+        self.publish().await
+    }
+
+    async fn seal_all_anew(&self) -> Result<usize> {
+        Ok(self.seal_anew::<User>().await?
+            + self.seal_anew::<AccessKey>().await?
+            + self.seal_anew::<super::records::RemoteTarget>().await?
+            + self.seal_anew::<super::records::Tier>().await?
+            + self.seal_anew::<super::sites::Site>().await?
+            + self.seal_anew::<super::sites::SealedEntry>().await?
+            + self.seal_settings_anew().await?)
+    }
+
+    /// Seals what an older key has sealed, and says how many secrets that were.
+    async fn seal_anew<T: Kept>(&self) -> Result<usize> {
+        let keys = self.keys().await?;
+        let mut count = 0;
+        for (name, bytes) in self.store.values(T::FOLDER).await? {
+            let unclear = |reason| Error::Unclear { what: name.clone(), reason };
+            let (_, sealed) = super::records::decode::<T>(&bytes).map_err(unclear)?;
+            if sealed.is_none_or(|sealed| keys.is_of_newest(&sealed)) {
+                continue;
+            }
+            count += 1;
+            match self.change::<T, std::convert::Infallible>(&name, Ok).await {
+                Ok(()) => {}
+                Err(Unchanged::Failed(error)) => return Err(error),
+                Err(Unchanged::Refused(never)) => match never {},
+            }
+        }
+        Ok(count)
+    }
+
+    async fn seal_settings_anew(&self) -> Result<usize> {
+        let keys = self.keys().await?;
+        let sealed = stored_settings::seal_anew(&self.store, &keys).await;
+        sealed.map_err(|error| match error {
+            stored_settings::Error::Store(error) => error.into(),
+            other => {
+                Error::Unclear { what: "the settings".to_owned(), reason: format!("{other:?}") }
+            }
+        })
+    }
+
+    /// The keys, and whether any of them is wrapped with former credentials.
+    fn unwrap(&self, bytes: &Bytes) -> Result<(Keys, bool)> {
+        let wrapped: Wrapped = decode(bytes)?;
+        let (mut keys, mut is_former) = (Vec::new(), false);
+        for WrappedKey { id, wrapped, .. } in &wrapped.keys {
+            let Some((key, is_by_former)) = self.unwrap_key(*id, wrapped) else {
+                return Err(Error::Sealed);
+            };
+            is_former |= is_by_former;
+            // Two uses of one key, told apart by a derivation.
+            let signing = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, &key), b"tokens");
+            let signs = hmac::Key::new(hmac::HMAC_SHA512, signing.as_ref());
+            keys.push(Opened { id: *id, seals: cipher(&key), signs });
+        }
+        match keys.is_empty() {
+            true => {
+                Err(Error::Unclear { what: KEYS.to_owned(), reason: "no key is there".to_owned() })
+            }
+            false => Ok((Keys(keys), is_former)),
+        }
+    }
+
+    fn make(&self, id: u32) -> WrappedKey {
+        WrappedKey { id, wrapped: self.wrap(id, &random()), is_veiled: self.store.veils_values() }
+    }
+
+    fn wrap(&self, id: u32, key: &[u8; KEY_BYTES]) -> String {
+        self.wrapping.wrap(&format!("{KEYS} {id}"), key)
+    }
+
+    fn unwrap_key(&self, id: u32, wrapped: &str) -> Option<([u8; KEY_BYTES], bool)> {
+        self.wrapping.unwrap(&format!("{KEYS} {id}"), wrapped)
+    }
+}
+
+fn encode(wrapped: &Wrapped) -> Bytes {
+    serde_json::to_vec(wrapped).expect("texts and numbers").into()
+}
+
+fn decode(bytes: &Bytes) -> Result<Wrapped> {
+    let unclear = |reason: serde_json::Error| Error::Unclear {
+        what: KEYS.to_owned(),
+        reason: reason.to_string(),
+    };
+    serde_json::from_slice(bytes).map_err(unclear)
+}

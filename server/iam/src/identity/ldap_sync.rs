@@ -1,0 +1,103 @@
+//! Access keys and temporary credentials of people whom a directory knows follow it: they go by the groups that their owner
+//! is in. When it has left, keys are switched off and temporary credentials end.
+//!
+//! Invariants: a directory that does not answer changes nothing. No key is removed here, and none is switched on.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+
+use super::records::AccessKey;
+use super::{Identities, Result, Unchanged};
+use crate::providers::ldap::Client;
+use crate::providers::{Guest, Source};
+
+const ASKED_EVERY: Duration = Duration::from_secs(600);
+
+impl Identities {
+    /// Runs for as long as the core does, and asks while it `is_in_charge`.
+    pub async fn follow_directory_forever(
+        &self,
+        client: &Client,
+        is_in_charge: impl AsyncFn() -> bool,
+    ) {
+        loop {
+            self.store.runtime().sleep(ASKED_EVERY).await;
+            if is_in_charge().await
+                && let Err(error) = self.follow_directory(client).await
+            {
+                tracing::warn!(%error, "access keys and sessions were not compared with the directory: those of people who have left it go on until the next try");
+            }
+        }
+    }
+
+    async fn follow_directory(&self, client: &Client) -> Result<()> {
+        let (providers, visitors) = (self.providers().await?, self.visitors().await?);
+        let Some(directory) = &providers.ldap else { return Ok(()) };
+        if !client.is_whole(directory).await {
+            tracing::warn!(
+                "the directory (LDAP) does not answer, or lacks a search base: access keys and sessions of people who have left it go on"
+            );
+            return Ok(());
+        }
+        let mut people = BTreeMap::new();
+        let keys = self.list::<AccessKey>().await?;
+        let keys = keys
+            .iter()
+            .filter_map(|(name, key)| Some((key.guest.as_ref()?, Some((name, key.enabled)))));
+        for (was, key) in visitors.iter().map(|guest| (guest, None)).chain(keys) {
+            let Source::Ldap { directory: signed_in_at, user, .. } = &was.source else { continue };
+            if providers.standing(was).is_none() {
+                continue;
+            }
+            if !people.contains_key(user) {
+                let known = client.known(directory, user).await.inspect_err(|error| {
+                    tracing::warn!(user, %error, "the access keys and sessions of somebody stay as they are");
+                });
+                people.insert(user.clone(), known);
+            }
+            let Ok(known) = &people[user] else { continue };
+            // Somebody else may sign in by that name now.
+            let mut now = known.clone().filter(|now| now.name == was.name);
+            // Tokens find their visitor by the address that the directory had at the sign-in.
+            if key.is_none()
+                && let Some(Guest { source: Source::Ldap { directory, .. }, .. }) = &mut now
+            {
+                directory.clone_from(signed_in_at);
+            }
+            let now = now.as_ref();
+            match key {
+                _ if now == Some(was) => {}
+                Some((_, false)) if now.is_none() => {}
+                Some((name, _)) => self.let_follow(name, was, now).await?,
+                None => self.let_visitor_follow(was, now).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Unless the key has become another one since it `was` that guest's.
+    async fn let_follow(&self, name: &str, was: &Guest, now: Option<&Guest>) -> Result<()> {
+        let follow = |key: AccessKey| match now {
+            _ if key.guest.as_ref() != Some(was) => key,
+            Some(now) => AccessKey { guest: Some(now.clone()), ..key },
+            None => AccessKey { enabled: false, ..key },
+        };
+        match self.change::<_, Infallible>(name, |key| Ok(key.map(follow))).await {
+            Ok(()) => {}
+            Err(Unchanged::Failed(error)) => return Err(error),
+            Err(Unchanged::Refused(never)) => match never {},
+        }
+        if now.is_none() {
+            tracing::warn!(
+                access_key = name,
+                owner = was.name,
+                "an access key is switched off, since the directory knows its owner no more; `mc idp ldap accesskey enable` undoes that"
+            );
+        }
+        self.publish().await
+    }
+}

@@ -1,0 +1,264 @@
+//! What is kept of each identity, and its form at rest: a JSON document of named members, so that a later release
+//! can add some. docs/internals/format.md, "Identities", has examples.
+
+use basalt_wire::secret::Secret;
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::providers::Guest;
+
+/// The member that stands in root's access keys and in no others.
+pub(super) const OF_ROOT: &str = "of_root";
+
+/// Something that [`super::Identities`] keeps by name.
+pub trait Kept: Serialize + DeserializeOwned + 'static {
+    /// Where the names of its values begin.
+    const FOLDER: &'static str;
+    fn secret(&self) -> Option<&Secret> {
+        None
+    }
+    fn set_secret(&mut self, _secret: Secret) {}
+    /// Told what root is called now, whenever it is read.
+    fn name_root(&mut self, _root: &str) {}
+}
+
+/// Somebody with an access key and a secret, by the access key.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct User {
+    #[serde(skip)]
+    pub secret: Secret,
+    pub enabled: bool,
+    /// Names of policies.
+    pub policies: Vec<String>,
+    pub groups: Vec<String>,
+    pub updated_ms: u64,
+    /// Temporary keys that were made before this are good no more.
+    #[serde(default)]
+    pub revoked_ms: u64,
+    /// Tells it from others who had its name. It gets one when sites share it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub birth: Option<u64>,
+}
+
+/// Policies that several users have in common. Who is in it stands with the users.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Group {
+    pub enabled: bool,
+    pub policies: Vec<String>,
+    pub updated_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct NamedPolicy {
+    /// As it was put.
+    pub document: String,
+    pub created_ms: u64,
+    pub updated_ms: u64,
+}
+
+/// A bucket of another store that one of this is replicated to, and who this store is there. By the name of its source,
+/// a slash and its id.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RemoteTarget {
+    #[serde(skip)]
+    pub secret: Secret,
+    pub access_key: String,
+    pub arn: String,
+    /// Host and port.
+    pub endpoint: String,
+    pub is_secure: bool,
+    pub bucket: String,
+    pub region: String,
+    /// Whether the bucket is in the path rather than in the host name; without a value the endpoint decides.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path_style: Option<bool>,
+    /// The longest pause between two tries while it takes nothing.
+    pub pause_max_s: u64,
+    /// The incarnation of the bucket that is replicated.
+    pub source: u64,
+}
+
+impl Kept for RemoteTarget {
+    const FOLDER: &'static str = "remote-target/";
+    fn secret(&self) -> Option<&Secret> {
+        Some(&self.secret)
+    }
+    fn set_secret(&mut self, secret: Secret) {
+        self.secret = secret;
+    }
+}
+
+/// A bucket of another store that has the bytes of versions, and who this store is there.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Tier {
+    #[serde(skip)]
+    pub secret: Secret,
+    pub access_key: String,
+    /// As clients call it: `minio` or `s3`.
+    pub kind: String,
+    /// Host and port.
+    pub endpoint: String,
+    pub is_secure: bool,
+    pub bucket: String,
+    pub prefix: String,
+    pub region: String,
+    /// Of its parcels there; empty for the usual one.
+    pub storage_class: String,
+}
+
+impl Tier {
+    /// As far as a request to it goes.
+    pub fn as_target(&self) -> RemoteTarget {
+        let Self { secret, access_key, endpoint, is_secure, bucket, region, .. } = self.clone();
+        let (arn, pause_max_s, source) = Default::default();
+        RemoteTarget {
+            secret,
+            access_key,
+            arn,
+            endpoint,
+            is_secure,
+            bucket,
+            region,
+            path_style: None,
+            pause_max_s,
+            source,
+        }
+    }
+}
+
+impl Kept for Tier {
+    const FOLDER: &'static str = "tier/";
+    fn secret(&self) -> Option<&Secret> {
+        Some(&self.secret)
+    }
+    fn set_secret(&mut self, secret: Secret) {
+        self.secret = secret;
+    }
+}
+
+/// A further key of a user or of root, which may do no more than these: MinIO's service account.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct AccessKey {
+    /// Whose it is: a user's access key, or root's.
+    pub parent: String,
+    /// It is root's, whatever that is called by now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub of_root: bool,
+    #[serde(skip)]
+    pub secret: Secret,
+    pub enabled: bool,
+    /// A policy that has to allow things as well.
+    pub policy: Option<String>,
+    pub expires_ms: Option<u64>,
+    pub name: String,
+    pub description: String,
+    pub created_ms: u64,
+    /// Whose it is, where a provider knows the parent and not the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guest: Option<Guest>,
+}
+
+/// What an entry of a directory has here, by its distinguished name.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct DirectoryEntry {
+    /// A group's, whose members have them.
+    pub is_group: bool,
+    pub policies: Vec<String>,
+    pub updated_ms: u64,
+}
+
+impl Kept for DirectoryEntry {
+    const FOLDER: &'static str = "directory/";
+}
+
+impl Kept for User {
+    const FOLDER: &'static str = "user/";
+    fn secret(&self) -> Option<&Secret> {
+        Some(&self.secret)
+    }
+    fn set_secret(&mut self, secret: Secret) {
+        self.secret = secret;
+    }
+}
+
+impl Kept for Group {
+    const FOLDER: &'static str = "group/";
+}
+
+impl Kept for NamedPolicy {
+    const FOLDER: &'static str = "policy/";
+}
+
+impl Kept for AccessKey {
+    const FOLDER: &'static str = "access-key/";
+    fn name_root(&mut self, root: &str) {
+        if self.of_root {
+            root.clone_into(&mut self.parent);
+        }
+    }
+    fn secret(&self) -> Option<&Secret> {
+        Some(&self.secret)
+    }
+    fn set_secret(&mut self, secret: Secret) {
+        self.secret = secret;
+    }
+}
+
+#[derive(Serialize)]
+struct Written<'a, T> {
+    #[serde(flatten)]
+    value: &'a T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sealed: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Read<T> {
+    #[serde(flatten)]
+    value: T,
+    sealed: Option<String>,
+}
+
+/// `sealed` is its secret, where it has one.
+pub(super) fn encode<T: Kept>(value: &T, sealed: Option<String>) -> Bytes {
+    assert_eq!(value.secret().is_some(), sealed.is_some(), "every secret is sealed");
+    serde_json::to_vec(&Written { value, sealed }).expect("texts, numbers and lists").into()
+}
+
+pub(super) fn decode<T: Kept>(bytes: &[u8]) -> Result<(T, Option<String>), String> {
+    let Read { value, sealed } =
+        serde_json::from_slice::<Read<T>>(bytes).map_err(|error| error.to_string())?;
+    match value.secret().is_some() == sealed.is_some() {
+        true => Ok((value, sealed)),
+        false => Err("a secret is missing, or one too many is there".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_stands_as_documented() {
+        let user = User {
+            secret: Secret::new("never shown"),
+            enabled: true,
+            policies: vec!["readwrite".to_owned()],
+            groups: vec!["staff".to_owned()],
+            updated_ms: 1_700_000_000_000,
+            revoked_ms: 0,
+            birth: None,
+        };
+        let encoded = encode(&user, Some("00000000…".to_owned()));
+        let text = std::str::from_utf8(&encoded).expect("text");
+        let shown = format!("```user\n{text}\n```");
+        assert!(include_str!("../../../../docs/internals/format.md").contains(&shown), "{shown}");
+        let (read, sealed) = decode::<User>(&encoded).expect("understood");
+        assert_eq!(sealed.as_deref(), Some("00000000…"));
+        assert_eq!(read, User { secret: Secret::default(), ..user });
+        let later = text.replace("\"enabled\"", "\"of a later release\":1,\"enabled\"");
+        assert!(decode::<User>(later.as_bytes()).is_ok());
+        assert!(decode::<User>(text.replace(",\"sealed\":\"00000000…\"", "").as_bytes()).is_err());
+    }
+}

@@ -1,0 +1,152 @@
+//! Stored sign-ins, which a session token refers to by a visit.
+//!
+//! Every user of a directory is stored, and its tokens go by what the directory has said last ([`super::ldap_sync`]). A user
+//! of an OpenID provider is stored only if its claims do not fit into a token; that record never changes its guest.
+//!
+//! Invariant: a token whose visit is not on the drives has ended. So whatever is lost here lets nobody in.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::pin::pin;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::secret::random_text;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use futures_util::future::{Either, select};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::records::Kept;
+use super::sessions::PATIENCE;
+use super::{Identities, Result, Unchanged};
+use crate::providers::{Guest, Source};
+
+/// How long a token is good at most whose visit could not be noted, and which follows nothing: the least that may be asked for.
+pub(super) const UNNOTED_SECONDS: u64 = 900;
+/// A visitor is kept for so much longer than its last token. Sign-ins that follow each other write nothing then.
+const SPARE_MS: u64 = 6 * 3_600_000;
+const VISIT_CHARACTERS: usize = 20;
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Visitor {
+    guest: Guest,
+    /// Of a directory's user: random, so that one who leaves and comes back gets another. Else the record's name.
+    visit: String,
+    until_ms: u64,
+}
+
+impl Kept for Visitor {
+    const FOLDER: &'static str = "visitor/";
+}
+
+/// The name of a guest's record. A directory's user has one for each name that it signs in by, since policies may ask for
+/// that name. A provider's user has one for each set of claims.
+fn name_of(guest: &Guest) -> String {
+    let who = match &guest.source {
+        Source::Ldap { directory, user, .. } => serde_json::to_vec(&[directory, &guest.name, user]),
+        Source::OpenId { .. } => serde_json::to_vec(guest),
+    };
+    BASE64.encode(Sha256::digest(who.expect("texts")))
+}
+
+/// What a token keeps of a stored guest: enough to find the record together with the visit.
+pub(super) fn abridged(guest: &Guest) -> Guest {
+    let mut source = guest.source.clone();
+    match &mut source {
+        Source::Ldap { groups, .. } => groups.clear(),
+        Source::OpenId { policies, .. } => policies.clear(),
+    }
+    Guest { name: guest.name.clone(), source, says: BTreeMap::new() }
+}
+
+impl Identities {
+    /// The visit of a guest who gets a token that `expires_ms`. `None` where that cannot be noted: people
+    /// sign in also while nothing can be written.
+    pub(super) async fn note_visit(&self, guest: &Guest, expires_ms: u64) -> Option<String> {
+        let name = name_of(guest);
+        let new = match guest.source {
+            Source::Ldap { .. } => random_text(VISIT_CHARACTERS),
+            Source::OpenId { .. } => name.clone(),
+        };
+        let (mut visit, mut has_changed) = (new.clone(), false);
+        let noting = self.change(&name, |before: Option<Visitor>| {
+            visit.clone_from(before.as_ref().map_or(&new, |before| &before.visit));
+            has_changed = before.as_ref().is_some_and(|before| before.guest != *guest);
+            let until_ms = before.map_or(0, |before| before.until_ms);
+            if until_ms >= expires_ms && !has_changed {
+                return Err(());
+            }
+            let until_ms = until_ms.max(expires_ms + SPARE_MS);
+            Ok(Some(Visitor { guest: guest.clone(), visit: visit.clone(), until_ms }))
+        });
+        let late = self.store.runtime().sleep(PATIENCE);
+        let is_noted = matches!(
+            select(pin!(noting), pin!(late)).await,
+            Either::Left((Ok(()) | Err(Unchanged::Refused(())), _))
+        );
+        if !is_noted {
+            tracing::warn!(
+                owner = guest.name,
+                "a sign-in could not be written to the drives: it gets credentials for {UNNOTED_SECONDS} s only, or none if its groups do not fit into a session token"
+            );
+        } else if has_changed && let Err(error) = self.publish().await {
+            tracing::debug!(%error, "earlier sessions go by the new groups within a minute");
+        }
+        is_noted.then_some(visit)
+    }
+
+    /// Who the `guest` of that visit is by now; `None` where the visit is over.
+    pub async fn visitor(&self, guest: &Guest, visit: &str) -> Result<Option<Guest>> {
+        let name = match guest.source {
+            Source::Ldap { .. } => name_of(guest),
+            Source::OpenId { .. } => visit.to_owned(),
+        };
+        let visitor = self.read::<Visitor>(&name).await?;
+        Ok(visitor.filter(|visitor| visitor.visit == visit).map(|visitor| visitor.guest))
+    }
+
+    /// Those with a token that may be good. The others are forgotten.
+    pub(super) async fn visitors(&self) -> Result<Vec<Guest>> {
+        let (now_ms, mut present) = (self.store.runtime().wall().0, Vec::new());
+        let stays = |visitor: &Visitor| visitor.until_ms >= now_ms;
+        for (name, visitor) in self.list::<Visitor>().await? {
+            match stays(&visitor) {
+                true => present.push(visitor.guest),
+                false => self.change_visitor(&name, |one| Some(one).filter(stays)).await?,
+            }
+        }
+        Ok(present)
+    }
+
+    /// Unless it has signed in with other groups since it `was` that guest.
+    pub(super) async fn let_visitor_follow(&self, was: &Guest, now: Option<&Guest>) -> Result<()> {
+        // Under another name the next round would not find it.
+        let now = now.filter(|now| name_of(now) == name_of(was));
+        let follow = |visitor: Visitor| match visitor.guest == *was {
+            true => now.map(|now| Visitor { guest: now.clone(), ..visitor }),
+            false => Some(visitor),
+        };
+        self.change_visitor(&name_of(was), follow).await?;
+        if now.is_none() {
+            tracing::info!(
+                owner = was.name,
+                "temporary credentials end, since the directory knows their owner no more"
+            );
+        }
+        self.publish().await
+    }
+
+    async fn change_visitor(
+        &self,
+        name: &str,
+        change: impl Fn(Visitor) -> Option<Visitor>,
+    ) -> Result<()> {
+        match self.change::<_, Infallible>(name, |visitor| Ok(visitor.and_then(&change))).await {
+            Ok(()) => Ok(()),
+            Err(Unchanged::Failed(error)) => Err(error),
+            Err(Unchanged::Refused(never)) => match never {},
+        }
+    }
+}

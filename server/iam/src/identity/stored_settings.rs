@@ -1,0 +1,109 @@
+//! The records that hold the server's settings. They belong to IAM because its keys encrypt their secrets, and because
+//! identity providers are configured in them.
+
+use basalt_config::stored::{SecretCipher, Stored};
+use basalt_engine::seam::{Aside, Clock, Random, Spawn};
+use basalt_store::store::Store;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::keyring::Keys;
+use crate::identity;
+
+pub const CURRENT: &str = "settings/current";
+
+pub const HISTORY: &str = "settings/history/";
+
+/// A change that can be gone back to.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Past {
+    pub id: String,
+    pub at_ms: u64,
+    /// As it was asked for, without secrets.
+    pub text: String,
+    /// The same with its secrets, where it had any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sealed: Option<String>,
+    /// It was an import, which names every setting.
+    #[serde(default)]
+    pub is_export: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Error {
+    /// Nothing was changed, for this reason.
+    Refused(String),
+    NoSuchPast,
+    /// Nothing is set of the target of this name.
+    NoSuchTarget(String),
+    Store(basalt_store::Error),
+}
+
+impl From<basalt_store::Error> for Error {
+    fn from(error: basalt_store::Error) -> Self {
+        Self::Store(error)
+    }
+}
+
+impl From<identity::Error> for Error {
+    fn from(error: identity::Error) -> Self {
+        match error {
+            identity::Error::Store(error) => Self::Store(error),
+            other => Self::Refused(other.to_string()),
+        }
+    }
+}
+
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// What is kept, its secrets sealed.
+pub async fn kept(store: &Store) -> Result<Stored> {
+    decode(store.value(CURRENT).await?)
+}
+
+/// Seals secrets anew that an older key has sealed, and says how many those were.
+pub async fn seal_anew(store: &Store, keys: &Keys) -> Result<usize> {
+    let mut count = seal_current_anew(store, keys).await?;
+    for (name, value) in store.values(HISTORY).await? {
+        let Ok(past) = serde_json::from_slice::<Past>(&value) else { continue };
+        let name = format!("{HISTORY}{name}");
+        let older = past.sealed.as_ref().filter(|sealed| !keys.is_of_newest(sealed));
+        let Some(text) = older.and_then(|sealed| keys.open(&name, sealed)) else { continue };
+        let before = store.value_to_change(&name).await?;
+        // What was forgotten meanwhile does not come back.
+        if before.bytes.is_some() {
+            let past = Past { sealed: Some(keys.seal(&name, &text)), ..past };
+            let value = serde_json::to_vec(&past).expect("texts and a number");
+            store.change_value(before, Some(value.into())).await?;
+            count += 1;
+        }
+    }
+    Ok(count)
+}
+
+async fn seal_current_anew(store: &Store, keys: &Keys) -> Result<usize> {
+    loop {
+        let before = store.value_to_change(CURRENT).await?;
+        let mut stored = decode(before.bytes.clone())?;
+        let count = stored.seal_anew(keys);
+        if count == 0 {
+            return Ok(0);
+        }
+        let value = serde_json::to_vec(&stored).expect("texts");
+        match store.change_value(before, Some(value.into())).await {
+            Err(basalt_store::Error::Conflict) => {}
+            outcome => return Ok(outcome.map(|()| count)?),
+        }
+    }
+}
+
+pub fn decode(value: Option<Bytes>) -> Result<Stored> {
+    let Some(value) = value else { return Ok(Stored::default()) };
+    let unclear = |error| Error::Refused(format!("the settings cannot be understood: {error}"));
+    serde_json::from_slice(&value).map_err(unclear)
+}
+
+/// In the order in which they were made.
+pub fn name_of(past: &Past) -> String {
+    format!("{HISTORY}{:016x}-{}", past.at_ms, past.id)
+}

@@ -1,0 +1,183 @@
+//! Somebody who asks by an access key, with everything that has a say about what he may do.
+//!
+//! A user has its own policies and those of its groups; while one of these is switched off it may do nothing. A further
+//! key of a user, or of root, has what its parent has, and may have a policy that has to allow things as well. The parent
+//! may be a guest.
+
+use std::rc::Rc;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::secret::Secret;
+use futures_util::future::try_join;
+
+use super::records::{AccessKey, Group, NamedPolicy, User};
+use super::{Error, Identities, Result};
+use crate::policy::{BUILTIN, DENIAL, Fact, Facts, Home, Key, Policy};
+use crate::providers::Guest;
+
+#[derive(Debug)]
+pub struct Subject {
+    /// The user; root's name where the key is one of root's.
+    pub name: String,
+    pub secret: Secret,
+    pub rights: Rights,
+    /// Has to allow things as well.
+    pub bounds: Option<Rc<Policy>>,
+    /// From then on it is nobody.
+    pub expires_ms: Option<u64>,
+    /// Where a provider knows the user, not the store.
+    pub guest: Option<Rc<Guest>>,
+    /// What policies may ask about it, whatever the request.
+    pub facts: Facts,
+}
+
+/// Whom access keys belong to.
+pub struct Owner {
+    /// A user's, a guest's or root's.
+    pub(super) name: String,
+    pub(super) rights: Rights,
+    pub(super) guest: Option<Rc<Guest>>,
+}
+
+impl Owner {
+    /// As which it asks by its own secret.
+    pub(super) fn by(self, secret: Secret) -> Subject {
+        let Self { name, rights, guest } = self;
+        let facts = guest.as_ref().map(|guest| guest.facts()).unwrap_or_default();
+        Subject { name, secret, rights, bounds: None, expires_ms: None, guest, facts }
+    }
+
+    /// As which it asks by an access key or by temporary credentials, which policies tell from its own secret.
+    pub(super) fn by_further(
+        self,
+        secret: Secret,
+        bounds: Option<Rc<Policy>>,
+        expires_ms: Option<u64>,
+    ) -> Subject {
+        let kind = if matches!(self.rights, Rights::All) { "Account" } else { "AssumedRole" };
+        let mut subject = Subject { bounds, expires_ms, ..self.by(secret) };
+        subject.facts.set(Key::TypeOfCredentials, Fact::Text(kind.to_owned()));
+        subject
+    }
+}
+
+/// What somebody may do by itself. Policies of buckets may add to it.
+#[derive(Debug, Clone)]
+pub enum Rights {
+    /// Root's: everything.
+    All,
+    Of(Vec<Rc<Policy>>),
+}
+
+impl Identities {
+    /// `None` is nobody, or somebody who is switched off.
+    pub async fn look_up(&self, access_key: &str) -> Result<Option<Subject>> {
+        if let Some(site) = self.look_up_site(access_key).await? {
+            return Ok(Some(site));
+        }
+        let (user, further) =
+            try_join(self.read::<User>(access_key), self.read::<AccessKey>(access_key)).await?;
+        if let Some(user) = user {
+            let rights = match user.enabled {
+                true => Rights::Of(self.policies_of(&user).await?),
+                false => return Ok(None),
+            };
+            let owner = Owner { name: access_key.to_owned(), rights, guest: None };
+            return Ok(Some(owner.by(user.secret)));
+        }
+        let Some(AccessKey {
+            parent,
+            of_root,
+            secret,
+            enabled: true,
+            policy,
+            expires_ms,
+            guest,
+            ..
+        }) = further
+        else {
+            return Ok(None);
+        };
+        let owner = match guest {
+            Some(guest) => self.guest(&guest).await?,
+            None if of_root => Some(self.root_as_owner()),
+            // Where root has taken the name of a user, that one's keys do not become root's.
+            None if self.is_root(&parent) => {
+                self.read::<User>(&parent).await?.is_none().then(|| self.root_as_owner())
+            }
+            None => self.parent(&parent, u64::MAX).await?,
+        };
+        let Some(owner) = owner else { return Ok(None) };
+        let bounds = match policy {
+            Some(document) => Some(Rc::new(parse(access_key, &document)?)),
+            None => None,
+        };
+        Ok(Some(owner.by_further(secret, bounds, expires_ms)))
+    }
+
+    pub(super) fn root_as_owner(&self) -> Owner {
+        Owner { name: self.root().to_owned(), rights: Rights::All, guest: None }
+    }
+
+    /// The user of that name, for a key that was made then. Never root.
+    pub async fn parent(&self, name: &str, made_ms: u64) -> Result<Option<Owner>> {
+        let rights = if self.is_root(name) {
+            return Ok(None);
+        } else if let Some(subject) = self.declared.get(name) {
+            subject.rights.clone()
+        } else {
+            match self.read::<User>(name).await? {
+                Some(user) if user.enabled && made_ms > user.revoked_ms => {
+                    Rights::Of(self.policies_of(&user).await?)
+                }
+                _ => return Ok(None),
+            }
+        };
+        Ok(Some(Owner { name: name.to_owned(), rights, guest: None }))
+    }
+
+    async fn policies_of(&self, user: &User) -> Result<Vec<Rc<Policy>>> {
+        let mut names = user.policies.clone();
+        for group in &user.groups {
+            match self.read::<Group>(group).await? {
+                Some(group) if group.enabled => names.extend(group.policies),
+                Some(_) => return Ok(vec![Rc::new(parse(group, DENIAL)?)]),
+                None => {}
+            }
+        }
+        self.policies_named(names).await
+    }
+
+    /// Those that there are.
+    pub(super) async fn policies_named(&self, mut names: Vec<String>) -> Result<Vec<Rc<Policy>>> {
+        names.sort_unstable();
+        names.dedup();
+        let mut policies = Vec::with_capacity(names.len());
+        for name in names {
+            policies.extend(self.policy(&name).await?);
+        }
+        Ok(policies)
+    }
+
+    async fn policy(&self, name: &str) -> Result<Option<Rc<Policy>>> {
+        if let Some(policy) = self.known.policy(name) {
+            return Ok(Some(policy));
+        }
+        let generation = self.known.generation();
+        let kept = self.read::<NamedPolicy>(name).await?.map(|kept| kept.document);
+        let builtin = BUILTIN.iter().find(|(there, _)| *there == name);
+        let Some(document) = kept.or_else(|| builtin.map(|(_, text)| (*text).to_owned())) else {
+            return Ok(None);
+        };
+        let policy = Rc::new(parse(name, &document)?);
+        self.known.keep_policy(generation, name, &policy);
+        Ok(Some(policy))
+    }
+}
+
+/// A policy that cannot be understood allows nothing, and what it denies is not known: nobody goes by the others.
+pub(super) fn parse(of: &str, document: &str) -> Result<Policy> {
+    Policy::parse(document.as_bytes(), Home::User)
+        .map_err(|reason| Error::Unclear { what: format!("the policy {of}"), reason })
+}

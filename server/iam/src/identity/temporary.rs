@@ -1,0 +1,252 @@
+//! Credentials that end by themselves. No core has to know them: the session token says whose they are and until
+//! when, and is signed with the deployment's own key; the secret follows from that key and the access key. They end
+//! with their user, or when its tokens are revoked; those of a guest end with its provider or when it leaves its directory
+//! ([`super::sign_ins`]), those of root and of a file's users with their credentials, and all when the key is renewed.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::secret::{ACCESS_KEY_CHARACTERS, SECRET_CHARACTERS, Secret, random_text};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use flate2::Compression;
+use flate2::read::DeflateDecoder;
+use flate2::write::DeflateEncoder;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::keyring::Keys;
+use super::records::User;
+use super::sessions::Session;
+use super::sign_ins::{UNNOTED_SECONDS, abridged};
+use super::subject::{Owner, Subject, parse};
+use super::{Error, Identities, Result};
+use crate::providers::{Guest, Source};
+
+/// The longest token that clients are given. It comes back in a header, and all headers of a request have 8 KiB.
+pub const SESSION_TOKEN_BYTES_MAX: usize = 6 << 10;
+/// Longer ones are not looked at, in bytes.
+const TOKEN_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Clone, Debug)]
+pub struct Temporary {
+    pub access_key: String,
+    pub secret: Secret,
+    pub token: String,
+    pub expires_ms: u64,
+    /// The token holds all groups and claims of a guest, and not a reference to a stored visit.
+    pub has_groups_in_token: bool,
+}
+
+/// What a token says. Names and meanings are those of MinIO's tokens, which clients look into.
+#[derive(Serialize, Deserialize)]
+struct Claims {
+    #[serde(rename = "accessKey")]
+    access_key: String,
+    parent: String,
+    /// In seconds since 1970.
+    exp: u64,
+    iat_ms: u64,
+    #[serde(rename = "sessionPolicy", skip_serializing_if = "Option::is_none")]
+    policy: Option<String>,
+    /// Who the parent is, where a provider knows it and not the store: [`pack`]ed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    guest: Option<String>,
+    /// Of a guest that is stored ([`super::sign_ins`]); `guest` is [`abridged`] then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    visit: Option<String>,
+    /// Of the parent's credentials, where these have one.
+    #[serde(default, rename = "root", skip_serializing_if = "Option::is_none")]
+    mark: Option<String>,
+}
+
+/// Whom temporary credentials are made for.
+#[derive(Clone, Copy, Debug)]
+pub enum Holder<'a> {
+    /// A user of the store, or root.
+    User(&'a str),
+    Guest(&'a Guest),
+}
+
+impl Holder<'_> {
+    fn name(&self) -> &str {
+        match self {
+            Self::User(name) => name,
+            Self::Guest(guest) => &guest.name,
+        }
+    }
+}
+
+impl Identities {
+    /// They may do what their holder may and the policy allows too.
+    pub async fn make_temporary(
+        &self,
+        holder: Holder<'_>,
+        lasting: Duration,
+        policy: Option<&str>,
+    ) -> Result<Temporary> {
+        let keys = self.keys().await?;
+        let now_ms = self.store.runtime().wall().0;
+        let mut claims = Claims {
+            access_key: random_text(ACCESS_KEY_CHARACTERS),
+            parent: holder.name().to_owned(),
+            exp: now_ms / 1000 + lasting.as_secs(),
+            iat_ms: now_ms,
+            policy: policy.map(|policy| BASE64.encode(policy)),
+            guest: None,
+            visit: None,
+            mark: None,
+        };
+        match holder {
+            Holder::Guest(guest) => self.name_guest(&mut claims, guest, &keys).await,
+            Holder::User(name) => {
+                claims.mark = self.mark_of(name, &keys);
+                let session = Session {
+                    access_key: claims.access_key.clone(),
+                    expires_ms: claims.exp * 1000,
+                    policy: policy.map(str::to_owned),
+                    made_ms: now_ms,
+                    key: keys.newest(),
+                    mark: claims.mark.clone(),
+                };
+                self.note_session(name, session).await;
+            }
+        }
+        Ok(Temporary {
+            secret: secret(&keys, keys.newest(), &claims.access_key).expect("the newest is there"),
+            token: signed(&keys, &claims),
+            expires_ms: claims.exp * 1000,
+            has_groups_in_token: claims.guest.is_some() && claims.visit.is_none(),
+            access_key: claims.access_key,
+        })
+    }
+
+    /// Puts the guest into the claims: whole, or as a reference to a stored visit.
+    async fn name_guest(&self, claims: &mut Claims, guest: &Guest, keys: &Keys) {
+        claims.guest = Some(pack(guest));
+        let is_of_directory = matches!(guest.source, Source::Ldap { .. });
+        // An OpenID sign-in that fits needs no write, and nodes of the previous release accept its token.
+        if !is_of_directory && signed(keys, claims).len() <= SESSION_TOKEN_BYTES_MAX {
+            return;
+        }
+        claims.visit = self.note_visit(guest, claims.exp * 1000).await;
+        match claims.visit {
+            Some(_) => claims.guest = Some(pack(&abridged(guest))),
+            None => claims.exp = claims.exp.min(claims.iat_ms / 1000 + UNNOTED_SECONDS),
+        }
+    }
+
+    /// `None` where the token is not good, or not any more.
+    pub(super) async fn look_up_temporary(
+        &self,
+        access_key: &str,
+        token: &str,
+    ) -> Result<Option<Subject>> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Ok(None);
+        }
+        let keys = self.keys().await?;
+        let Some((key, claims)) = verified(&keys, token) else { return Ok(None) };
+        if claims.access_key != access_key || key != keys.newest() {
+            return Ok(None);
+        }
+        let Some(secret) = secret(&keys, key, access_key) else { return Ok(None) };
+        let owner = match (&claims.guest, &claims.visit) {
+            (Some(guest), None) => self.guest(&unpack(guest)?).await?,
+            (Some(guest), Some(visit)) => match self.visitor(&unpack(guest)?, visit).await? {
+                Some(guest) => self.guest(&guest).await?,
+                None => None,
+            },
+            (None, _) => self.holder(&claims.parent, claims.mark.as_deref(), claims.iat_ms).await?,
+        };
+        let Some(owner) = owner else { return Ok(None) };
+        let bounds = match &claims.policy {
+            None => None,
+            Some(policy) => {
+                let unclear = |reason: &str| Error::Unclear {
+                    what: "the policy of a session".to_owned(),
+                    reason: reason.to_owned(),
+                };
+                let text = BASE64.decode(policy).map_err(|_| unclear("it is no base64"))?;
+                let text = String::from_utf8(text).map_err(|_| unclear("it is no text"))?;
+                Some(Rc::new(parse("of a session", &text)?))
+            }
+        };
+        Ok(Some(owner.by_further(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
+    }
+
+    /// The user, or root, if what was made for it then, with that mark, is still good.
+    pub async fn holder(
+        &self,
+        name: &str,
+        mark: Option<&str>,
+        made_ms: u64,
+    ) -> Result<Option<Owner>> {
+        if mark != self.mark_of(name, &*self.keys().await?).as_deref() {
+            return Ok(None);
+        }
+        match self.is_root(name) {
+            true => Ok(Some(self.root_as_owner())),
+            false => self.parent(name, made_ms).await,
+        }
+    }
+
+    /// Ends what was made for a user so far.
+    pub async fn revoke_temporary(
+        &self,
+        user: &str,
+    ) -> std::result::Result<(), super::Unchanged<()>> {
+        let now_ms = self.store.runtime().wall().0;
+        self.change(user, |before: Option<User>| {
+            let before = before.ok_or(())?;
+            Ok(Some(User { revoked_ms: now_ms, ..before }))
+        })
+        .await
+    }
+}
+
+fn signed(keys: &Keys, claims: &Claims) -> String {
+    let header = json!({"alg": "HS512", "typ": "JWT", "kid": keys.newest()}).to_string();
+    let claims = serde_json::to_string(claims).expect("texts and numbers");
+    let signed = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
+    let signature = keys.sign(keys.newest(), &signed).expect("the newest is there");
+    format!("{signed}.{}", BASE64.encode(signature))
+}
+
+/// The claims of a token that is ours, and the key that it was signed with.
+fn verified(keys: &Keys, token: &str) -> Option<(u32, Claims)> {
+    let (signed, signature) = token.rsplit_once('.')?;
+    let (header, claims) = signed.split_once('.')?;
+    let header: serde_json::Value = serde_json::from_slice(&BASE64.decode(header).ok()?).ok()?;
+    let key = header["kid"].as_u64().and_then(|key| u32::try_from(key).ok())?;
+    let signature = BASE64.decode(signature).ok()?;
+    if header["alg"] != "HS512" || !keys.verifies(key, signed, &signature) {
+        return None;
+    }
+    let claims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
+    Some((key, claims))
+}
+
+fn secret(keys: &Keys, key: u32, access_key: &str) -> Option<Secret> {
+    let mut text = BASE64.encode(keys.sign(key, &format!("secret of {access_key}"))?);
+    text.truncate(SECRET_CHARACTERS);
+    Some(Secret::new(text))
+}
+
+/// Groups have long names that are much alike, and headers are short.
+fn pack(guest: &Guest) -> String {
+    let mut packed = DeflateEncoder::new(Vec::new(), Compression::best());
+    serde_json::to_writer(&mut packed, guest).expect("texts, in memory");
+    BASE64.encode(packed.finish().expect("in memory"))
+}
+
+/// Of a token that was verified: nobody else has written it.
+fn unpack(packed: &str) -> Result<Guest> {
+    let packed = BASE64.decode(packed).unwrap_or_default();
+    serde_json::from_reader(DeflateDecoder::new(&packed[..])).map_err(|error| Error::Unclear {
+        what: "who a session is of".to_owned(),
+        reason: error.to_string(),
+    })
+}

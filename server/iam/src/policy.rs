@@ -1,0 +1,208 @@
+//! What policies say about a request.
+//!
+//! [`Policy::parse`] refuses what it does not understand; [`decide`] answers with the policies that
+//! apply: a denial of any wins, else one must allow, and nothing else allows anything. Plain
+//! synchronous code: it knows neither HTTP nor the store, and reads no clock.
+
+pub mod action;
+mod builtin;
+mod condition;
+mod cost;
+#[cfg(test)]
+mod dialect_tests;
+mod document;
+mod error;
+mod json;
+mod key;
+mod normalize;
+mod pattern;
+mod principal;
+
+pub use action::{Action, Scope};
+pub use builtin::{BUILTIN, DENIAL};
+pub use cost::check_cost;
+pub use document::{Effect, Home, POLICY_BYTES_MAX};
+pub use error::Flaw;
+pub use json::{Json, compact};
+pub use key::{Fact, Facts, Key, Kind, Name};
+pub use normalize::{combined, written};
+pub use principal::{ACCOUNT, Caller, USER_NAMES, is_user_name};
+
+use document::Statement;
+
+/// A policy that was understood.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Policy {
+    statements: Vec<Statement>,
+}
+
+/// What an action is done to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resource<'a> {
+    Service,
+    Bucket(&'a str),
+    Object(&'a str, &'a str),
+    /// One that encrypts others, by its name.
+    MasterKey(&'a str),
+}
+
+impl Resource<'_> {
+    /// As resources of policies write it, behind the prefix of their ARNs.
+    fn path(self) -> String {
+        match self {
+            Self::Service => String::new(),
+            Self::Bucket(bucket) => bucket.to_owned(),
+            Self::Object(bucket, key) => format!("{bucket}/{key}"),
+            Self::MasterKey(name) => name.to_owned(),
+        }
+    }
+}
+
+/// Who wants to do what.
+#[derive(Debug, Clone, Copy)]
+pub struct Question<'a> {
+    pub caller: &'a Caller,
+    pub action: Action,
+    pub resource: Resource<'a>,
+    pub facts: &'a Facts,
+}
+
+/// What policies say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    Denied,
+    Allowed,
+    /// Nothing, which allows nothing.
+    Silent,
+}
+
+impl Policy {
+    /// The reason is a phrase that says what is wrong.
+    pub fn parse(text: &[u8], home: Home<'_>) -> Result<Self, String> {
+        Self::examine(text, home).map_err(|flaw| flaw.reason)
+    }
+
+    /// As [`Self::parse`], for who answers in S3's words.
+    pub fn examine(text: &[u8], home: Home<'_>) -> Result<Self, Flaw> {
+        Ok(Self { statements: document::parse(text, home)? })
+    }
+
+    /// As [`Self::examine`], of a policy that is submitted now and so has to pass [`check_cost`].
+    pub fn accept(text: &[u8], home: Home<'_>) -> Result<Self, Flaw> {
+        let policy = Self::examine(text, home)?;
+        check_cost(&Json::parse(text)?)?;
+        Ok(policy)
+    }
+
+    /// As [`Self::parse`], where the policy is part of a larger document.
+    pub fn of_json(document: &Json, home: Home<'_>) -> Result<Self, Flaw> {
+        Ok(Self { statements: document::read(document, home).map_err(|flaw| flaw.at(document))? })
+    }
+
+    fn verdict(&self, question: &Question<'_>) -> Verdict {
+        let path = question.resource.path();
+        let applies = |effect: Effect| {
+            self.statements.iter().any(|one| one.effect == effect && one.applies(question, &path))
+        };
+        if applies(Effect::Deny) {
+            Verdict::Denied
+        } else if applies(Effect::Allow) {
+            Verdict::Allowed
+        } else {
+            Verdict::Silent
+        }
+    }
+
+    /// Whether it allows something with all that MinIO takes to go with that.
+    fn allows_as_minio(&self, question: &Question<'_>) -> bool {
+        self.statements.iter().all(|one| one.is_read_as_by_minio)
+            && self.verdict(question) == Verdict::Allowed
+    }
+
+    /// Whether an answer may depend on the tags that an object has.
+    pub fn uses_existing_tags(&self) -> bool {
+        self.statements.iter().any(|statement| {
+            let patterns = &statement.resources;
+            patterns.iter().any(pattern::Pattern::uses_existing_tags)
+                || statement.conditions.iter().any(condition::Condition::uses_existing_tags)
+        })
+    }
+
+    /// Whether any statement allows `caller` anything, under whichever conditions.
+    pub fn allows_anything_to(&self, caller: &Caller) -> bool {
+        self.statements.iter().any(|statement| {
+            statement.effect == Effect::Allow
+                && statement.principals.as_ref().is_none_or(|principals| principals.include(caller))
+        })
+    }
+
+    /// Whether this allows something to everybody, from everywhere.
+    pub fn is_public(&self) -> bool {
+        self.statements.iter().any(|statement| {
+            let narrow = statement.conditions.iter().any(condition::Condition::narrows);
+            let principals = statement.principals.as_ref();
+            statement.effect == Effect::Allow
+                && principals.is_some_and(principal::Principals::are_public)
+                && !narrow
+        })
+    }
+}
+
+impl Statement {
+    fn applies(&self, question: &Question<'_>, path: &str) -> bool {
+        let is_meant =
+            self.principals.as_ref().is_none_or(|principals| principals.include(question.caller));
+        if !is_meant || !self.actions.contains(&question.action) {
+            return false;
+        }
+        let is_among = |patterns: &[pattern::Pattern]| {
+            let has = |path: &str| patterns.iter().any(|one| one.matches(path, question.facts));
+            let may_end_in_slash =
+                self.is_read_as_by_minio && matches!(question.resource, Resource::Bucket(_));
+            (has(path) || (may_end_in_slash && has(&format!("{path}/")))) != self.not_resources
+        };
+        let is_there = match (question.action.scope(), question.resource) {
+            (Scope::Administration | Scope::Tokens, _) => true,
+            // Whether it may be done at all, to whichever key.
+            (Scope::Keys, Resource::Service) => true,
+            (Scope::Keys, _) => is_among(&self.master_keys),
+            (Scope::Service | Scope::Bucket | Scope::Object, _) => is_among(&self.resources),
+        };
+        is_there && self.conditions.iter().all(|condition| condition.holds(question.facts))
+    }
+}
+
+/// What all policies that apply say together.
+pub fn decide<'a>(
+    policies: impl IntoIterator<Item = &'a Policy>,
+    question: &Question<'_>,
+) -> Verdict {
+    decide_part(policies, question, None)
+}
+
+/// As [`decide`], where what is asked may be a part of a `whole` that MinIO alone asks about, as tags are of an upload:
+/// the policy of an identity allows it with that. A denial of the part holds.
+pub fn decide_part<'a>(
+    policies: impl IntoIterator<Item = &'a Policy>,
+    question: &Question<'_>,
+    whole: Option<Action>,
+) -> Verdict {
+    let whole = whole.map(|action| Question { action, ..*question });
+    let mut verdict = Verdict::Silent;
+    for policy in policies {
+        match policy.verdict(question) {
+            Verdict::Denied => return Verdict::Denied,
+            Verdict::Allowed => verdict = Verdict::Allowed,
+            Verdict::Silent if whole.is_some_and(|whole| policy.allows_as_minio(&whole)) => {
+                verdict = Verdict::Allowed
+            }
+            Verdict::Silent => {}
+        }
+    }
+    verdict
+}
+
+#[cfg(test)]
+mod fuzz;
+#[cfg(test)]
+mod tests;

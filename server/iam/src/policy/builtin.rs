@@ -1,0 +1,76 @@
+//! Policies that are there from the start, by MinIO's names for them. One that is put by such a name takes
+//! its place.
+
+/// Name and document of each, by name.
+pub const BUILTIN: [(&str, &str); 5] = [
+    (
+        "consoleAdmin",
+        r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["admin:*"]},{"Effect":"Allow","Action":["kms:*"]},{"Effect":"Allow","Action":["s3:*"],"Resource":["arn:aws:s3:::*"]}]}"#,
+    ),
+    (
+        "diagnostics",
+        r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["admin:BandwidthMonitor","admin:ConsoleLog","admin:OBDInfo","admin:Profiling","admin:Prometheus","admin:ServerInfo","admin:ServerTrace","admin:TopLocksInfo"],"Resource":["arn:aws:s3:::*"]}]}"#,
+    ),
+    (
+        "readonly",
+        r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["s3:GetBucketLocation","s3:GetObject"],"Resource":["arn:aws:s3:::*"]}]}"#,
+    ),
+    (
+        "readwrite",
+        r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["s3:*"],"Resource":["arn:aws:s3:::*"]}]}"#,
+    ),
+    (
+        "writeonly",
+        r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":["s3:PutObject"],"Resource":["arn:aws:s3:::*"]}]}"#,
+    ),
+];
+
+/// Of everything.
+pub const DENIAL: &str =
+    r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny","Action":["*"],"Resource":["*"]}]}"#;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policy::action::Action;
+    use crate::policy::document::Home;
+    use crate::policy::key::Facts;
+    use crate::policy::principal::Caller;
+    use crate::policy::{Policy, Question, Resource, Verdict, decide};
+
+    #[test]
+    fn each_allows_what_it_is_called() {
+        use Action::{
+            CreateUser, DeleteObject, GetObject, GetObjectVersion, KeysCreateKey, PutObject,
+            ServerInfo,
+        };
+        let asked = [
+            GetObject,
+            GetObjectVersion,
+            PutObject,
+            DeleteObject,
+            ServerInfo,
+            CreateUser,
+            KeysCreateKey,
+        ];
+        let expected = [
+            ("consoleAdmin", &asked[..]),
+            ("diagnostics", &[ServerInfo]),
+            ("readonly", &[GetObject, GetObjectVersion]),
+            ("readwrite", &[GetObject, GetObjectVersion, PutObject, DeleteObject]),
+            ("writeonly", &[PutObject]),
+        ];
+        for ((name, document), (expected_name, allowed)) in BUILTIN.iter().zip(expected) {
+            assert_eq!(*name, expected_name);
+            let policy = Policy::parse(document.as_bytes(), Home::User).expect(name);
+            let (caller, facts) = (Caller::User("alice".to_owned()), Facts::default());
+            let is_allowed = |action: &Action| {
+                let (action, resource) = (*action, Resource::Object("bucket", "key"));
+                let question = Question { caller: &caller, action, resource, facts: &facts };
+                decide([&policy], &question) == Verdict::Allowed
+            };
+            let found: Vec<Action> = asked.iter().copied().filter(is_allowed).collect();
+            assert_eq!(found, allowed, "{name}");
+        }
+    }
+}

@@ -1,0 +1,441 @@
+//! From the text of a policy to its statements. Everything that is not understood is an error with
+//! its reason; what passes can be evaluated without meeting anything unknown.
+
+use std::collections::BTreeSet;
+
+use super::action::{self, Action, Scope};
+use super::condition::Condition;
+use super::error::Flaw;
+use super::json::{Json, compact};
+use super::key::{Facts, Key, Kind};
+use super::pattern::{Pattern, Syntax};
+use super::principal::{Principals, is_anybody};
+
+/// Longest policy, in bytes without white space.
+pub const POLICY_BYTES_MAX: usize = 20 << 10;
+/// What stands before a resource's bucket. Accounts and regions have no meaning here.
+const RESOURCE_PREFIXES: [&str; 2] = ["arn:aws:s3:::", "arn:aws:s3::*:"];
+/// What stands before the name of a master key.
+const MASTER_KEY_PREFIX: &str = "arn:minio:kms:::";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    Allow,
+    Deny,
+}
+
+/// Whose policy a document is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Home<'a> {
+    /// This bucket's: it names principals, and resources in the bucket.
+    Bucket(&'a str),
+    /// An identity's (a user's, a group's, an access key's): it names no principals, and may speak of
+    /// administration. Such policies were written for MinIO, and are read as there, where they allow and where they
+    /// deny: an action covers versions, `bucket/*` the bucket, and a plain operator a key of several values.
+    User,
+    /// As [`Self::User`], of a user whom a file declares. These policies are older than administration: what speaks
+    /// of all actions there speaks of S3's, and administration has to be named.
+    Declared,
+}
+
+impl Home<'_> {
+    pub(super) fn is_identity(self) -> bool {
+        !matches!(self, Self::Bucket(_))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Statement {
+    pub(super) effect: Effect,
+    /// `None`: of whom the policy is.
+    pub(super) principals: Option<Principals>,
+    pub(super) actions: BTreeSet<Action>,
+    /// Of S3.
+    pub(super) resources: Vec<Pattern>,
+    /// See [`Home::User`]. A bucket is among them also where its name with a slash behind it is.
+    pub(super) is_read_as_by_minio: bool,
+    pub(super) master_keys: Vec<Pattern>,
+    /// Everything but these.
+    pub(super) not_resources: bool,
+    pub(super) conditions: Vec<Condition>,
+}
+
+/// The statements of a document.
+pub(super) fn parse(text: &[u8], home: Home<'_>) -> Result<Vec<Statement>, Flaw> {
+    let bytes = compact(text).count();
+    if bytes > POLICY_BYTES_MAX {
+        let why =
+            format!("it has {bytes} bytes without white space; {POLICY_BYTES_MAX} are allowed");
+        return Err(why.into());
+    }
+    let summary = match text.trim_ascii_start().first() {
+        Some(b'{') => "This policy contains invalid Json",
+        _ => "Policies must be valid JSON and the first byte must be '{'",
+    };
+    match Json::parse(text).map_err(Flaw::of(summary))? {
+        document @ Json::Object(_) => {
+            read(&document, home).map_err(|flaw| flaw.with_line(&document, text))
+        }
+        _ => Err(Flaw::new(summary, "the policy must be an object")),
+    }
+}
+
+pub(super) fn read(document: &Json, home: Home<'_>) -> Result<Vec<Statement>, Flaw> {
+    let members = members(document, "the policy", &["Version", "Id", "ID", "Statement"])?;
+    let variables = match get(members, "Version") {
+        None => false,
+        Some(Json::Text(version)) if version == "2012-10-17" => true,
+        Some(Json::Text(version)) if version == "2008-10-17" => false,
+        Some(other) => {
+            return Err(Flaw::new(
+                "The policy must contain a valid version string",
+                "the Version must be 2012-10-17",
+            )
+            .at(other));
+        }
+    };
+    let (id, _) = one_of(["Id", "ID"].map(|name| (name, get(members, name))))?.unzip();
+    if let Some(id) = id.filter(|id| !matches!(id, Json::Text(_))) {
+        return Err(Flaw::from("the Id must be a text").at(id));
+    }
+    let listed = match get(members, "Statement") {
+        Some(Json::List(list)) => &list[..],
+        Some(one @ Json::Object(_)) => std::slice::from_ref(one),
+        _ => return Err(Flaw::new("Missing required field Statement", "it lacks its Statement")),
+    };
+    // Of an identity it is one that allows nothing.
+    if listed.is_empty() && home != Home::User {
+        return Err(Flaw::new(
+            "Could not parse the policy: Statement is empty!",
+            "it has no statements",
+        ));
+    }
+    let mut names = BTreeSet::new();
+    let mut statements = Vec::with_capacity(listed.len());
+    for (index, value) in listed.iter().enumerate() {
+        let here = |flaw: Flaw| flaw.at(value).within(&format!("statement {}", index + 1));
+        let (name, statement) = Statement::parse(value, home, variables).map_err(here)?;
+        // Policies of identities are put together from others, with their names.
+        if home != Home::User && name.is_some_and(|name| !names.insert(name)) {
+            return Err(here("its Sid occurs twice".into()));
+        }
+        statements.push(statement);
+    }
+    Ok(statements)
+}
+
+const ELEMENTS: [&str; 9] = [
+    "Sid",
+    "Effect",
+    "Principal",
+    "NotPrincipal",
+    "Action",
+    "NotAction",
+    "Resource",
+    "NotResource",
+    "Condition",
+];
+
+impl Statement {
+    /// The statement, and its Sid where that is not empty.
+    fn parse<'a>(
+        value: &'a Json,
+        home: Home<'_>,
+        variables: bool,
+    ) -> Result<(Option<&'a str>, Self), Flaw> {
+        let members = members(value, "it", &ELEMENTS)?;
+        // MinIO takes an empty list for none.
+        let either = |plain, negated| {
+            let is_said = |value: &&Json| home != Home::User || **value != Json::List(Vec::new());
+            one_of([plain, negated].map(|name| (name, get(members, name).filter(is_said))))
+        };
+        let name = match get(members, "Sid") {
+            None => None,
+            Some(Json::Text(name)) => Some(name.as_str()).filter(|name| !name.is_empty()),
+            Some(other) => return Err(Flaw::from("its Sid must be a text").at(other)),
+        };
+        let effect = match get(members, "Effect") {
+            Some(Json::Text(effect)) if effect == "Allow" => Effect::Allow,
+            Some(Json::Text(effect)) if effect == "Deny" => Effect::Deny,
+            Some(value @ Json::Text(other)) => {
+                return Err(Flaw::new(
+                    format!("Invalid effect: {other}"),
+                    "its Effect must be Allow or Deny",
+                )
+                .at(value));
+            }
+            other => {
+                return Err(
+                    Flaw::from("its Effect must be Allow or Deny").at(other.unwrap_or(value))
+                );
+            }
+        };
+        let principals = match (home, either("Principal", "NotPrincipal")?) {
+            (Home::User, Some((named, false))) if is_anybody(named) => None,
+            (Home::Bucket(_), None) => return Err("it lacks its Principal".into()),
+            (Home::User | Home::Declared, Some((named, _))) => {
+                return Err(Flaw::from("a user's policy names no principals").at(named));
+            }
+            (_, named) => named,
+        };
+        let (listed, not_actions) = either("Action", "NotAction")?.ok_or("it lacks its Action")?;
+        let of_action = Flaw::of("Policy has invalid action");
+        let patterns = texts(listed, "Action").map_err(|why| of_action(why).at(listed))?;
+        let named = patterns.iter().zip(listed.items()).map(|(pattern, item)| {
+            action::named(pattern, home).map_err(|why| of_action(why).at(item))
+        });
+        let mut named = named.collect::<Result<Vec<_>, _>>()?;
+        if home == Home::User {
+            for actions in &mut named {
+                actions.extend(actions.clone().into_iter().filter_map(Action::of_versions));
+            }
+        }
+        let of_resource = Flaw::of("Policy has invalid resource");
+        let needs_resource = |action: &Action| not_actions || action.scope().is_of_s3();
+        let everything = Json::Text("*".to_owned());
+        let (given, not_resources) = match either("Resource", "NotResource")? {
+            Some(given) => given,
+            None if named.iter().flatten().any(needs_resource) => {
+                return Err("it lacks its Resource".into());
+            }
+            None => (&everything, false),
+        };
+        let listed = texts(given, "Resource").map_err(|why| of_resource(why).at(given))?;
+        // So MinIO writes a single star.
+        let listed: Vec<&str> =
+            listed.iter().map(|one| if *one == "**" { "*" } else { one }).collect();
+        let (mut resources, mut master_keys) = (Vec::new(), Vec::new());
+        let mut has_aws_keys = false;
+        for (text, item) in listed.iter().zip(given.items()) {
+            if home.is_identity() && is_of_aws_kms(text) {
+                has_aws_keys = true;
+                continue;
+            }
+            let name = text.strip_prefix(MASTER_KEY_PREFIX).filter(|_| home.is_identity());
+            let (kind, pattern) = match name {
+                Some(name) => {
+                    (&mut master_keys, master_key(text, name, variables).map_err(Flaw::from))
+                }
+                None => (&mut resources, resource(text, home, variables).map_err(of_resource)),
+            };
+            kind.push(pattern.map_err(|flaw| flaw.at(item))?);
+            if *text == "*" {
+                master_keys.extend(resources.last().cloned());
+            }
+        }
+        match home {
+            Home::Bucket(bucket) if !not_actions && !not_resources => {
+                check_application(&named, &resources, bucket)
+                    .map_err(Flaw::of("Action does not apply to any resource(s) in statement"))?;
+            }
+            Home::User | Home::Declared if !not_actions => {
+                check_kinds(&named, &resources, has_aws_keys || !master_keys.is_empty())?;
+            }
+            _ => {}
+        }
+        // Whoever allows "all actions" on resources of S3 speaks of S3 alone. A denial holds wherever it does with MinIO.
+        let covers_all = resources.iter().any(|one| one.matches("/", &Facts::default()));
+        let denies_all =
+            home == Home::User && effect == Effect::Deny && covers_all != not_resources;
+        let speaks_of_all =
+            denies_all || (home != Home::Declared && listed.contains(&"*") != not_resources);
+        let speaks_of_keys = speaks_of_all || (home == Home::User && !master_keys.is_empty());
+        let is_meant = |action: &Action| match action.scope() {
+            Scope::Service | Scope::Bucket | Scope::Object => true,
+            Scope::Keys => speaks_of_keys,
+            Scope::Administration | Scope::Tokens => speaks_of_all,
+        };
+        let mut actions: BTreeSet<Action> = if not_actions {
+            let others = |action: &Action| !named.iter().any(|named| named.contains(action));
+            action::all(home).filter(others).filter(is_meant).collect()
+        } else {
+            let by_pattern = patterns.iter().zip(&named);
+            let meant = by_pattern.flat_map(|(pattern, named)| {
+                named.iter().copied().filter(|action| *pattern != "*" || is_meant(action))
+            });
+            meant.collect()
+        };
+        if has_aws_keys && master_keys.is_empty() && !not_resources {
+            // Otherwise `kms:*` on a key of AWS would cover the calls here that name no key.
+            actions.retain(|action| action.scope() != Scope::Keys);
+        }
+        let conditions = match get(members, "Condition") {
+            None => Vec::new(),
+            // The statement never applies, and its condition keys may be those of AWS KMS.
+            Some(_) if actions.is_empty() && !not_actions => Vec::new(),
+            Some(value) => conditions(value, home, variables).map_err(|flaw| flaw.at(value))?,
+        };
+        let principals = principals.map(|(value, negated)| {
+            Principals::parse(value, negated, effect)
+                .map_err(|why| Flaw::new("Invalid principal in policy", why).at(value))
+        });
+        let principals = principals.transpose()?;
+        let statement = Self {
+            effect,
+            principals,
+            actions,
+            resources,
+            is_read_as_by_minio: home == Home::User,
+            master_keys,
+            not_resources,
+            conditions,
+        };
+        Ok((name, statement))
+    }
+}
+
+/// The path that a resource's ARN names: a bucket, or a bucket and a key.
+fn resource(text: &str, home: Home<'_>, variables: bool) -> Result<Pattern, String> {
+    let invalid = |why: &str| format!("the resource {text:?} is not valid: {why}");
+    let path = RESOURCE_PREFIXES.iter().find_map(|prefix| text.strip_prefix(prefix));
+    let path = if text == "*" { Some(text) } else { path };
+    let path = path
+        .filter(|path| !path.is_empty() && !path.starts_with('/'))
+        .ok_or_else(|| invalid("it must be of the form arn:aws:s3:::bucket/key"))?;
+    let pattern = Pattern::parse(path, Syntax { wildcards: true, variables })?;
+    if let Home::Bucket(bucket) = home {
+        let named = pattern.before_slash();
+        if named.has_variable() || !named.matches(bucket, &Facts::default()) {
+            return Err(invalid("a bucket's policy speaks of that bucket and what is in it"));
+        }
+    }
+    Ok(pattern)
+}
+
+/// Whether a resource is a key or alias of AWS KMS, in any partition.
+fn is_of_aws_kms(text: &str) -> bool {
+    let mut fields = text.split(':');
+    fields.next() == Some("arn")
+        && fields.next().is_some_and(|partition| partition.starts_with("aws"))
+        && fields.next() == Some("kms")
+}
+
+/// The name of a master key that stands in its ARN.
+fn master_key(text: &str, name: &str, variables: bool) -> Result<Pattern, String> {
+    if name.is_empty() || name.contains(['/', '\\', '.']) {
+        return Err(format!(
+            "the resource {text:?} is not valid: names of keys have no slash, backslash or dot"
+        ));
+    }
+    Pattern::parse(name, Syntax { wildcards: true, variables })
+}
+
+/// As [`check_application`], for the policy of an identity: by the kind of its resources.
+fn check_kinds(
+    named: &[BTreeSet<Action>],
+    resources: &[Pattern],
+    has_keys: bool,
+) -> Result<(), String> {
+    let applies = |action: &Action| match action.scope() {
+        Scope::Service | Scope::Bucket | Scope::Object => !resources.is_empty(),
+        Scope::Keys => has_keys,
+        Scope::Administration | Scope::Tokens => true,
+    };
+    check_each(named, applies)
+}
+
+/// An action that no resource of its statement is for never comes into force, which nobody means.
+fn check_application(
+    named: &[BTreeSet<Action>],
+    resources: &[Pattern],
+    bucket: &str,
+) -> Result<(), String> {
+    let nothing = Facts::default();
+    let applies = |action: &Action| {
+        resources.iter().any(|resource| match action.scope() {
+            Scope::Administration | Scope::Keys | Scope::Tokens => false,
+            // Policies for MinIO name `s3:ListAllMyBuckets` beside a bucket's actions. No bucket is asked about it.
+            Scope::Service | Scope::Bucket => resource.matches(bucket, &nothing),
+            Scope::Object => resource.may_hold_slash(),
+        })
+    };
+    check_each(named, applies)
+}
+
+fn check_each(named: &[BTreeSet<Action>], applies: impl Fn(&Action) -> bool) -> Result<(), String> {
+    match named.iter().find(|actions| !actions.is_empty() && !actions.iter().any(&applies)) {
+        None => Ok(()),
+        Some(actions) => {
+            let action = actions.first().expect("a pattern names one");
+            Err(format!("the action {action} does not apply to any of its resources"))
+        }
+    }
+}
+
+fn conditions(value: &Json, home: Home<'_>, variables: bool) -> Result<Vec<Condition>, Flaw> {
+    let Json::Object(operators) = value else {
+        return Err("its Condition must be an object".into());
+    };
+    let mut conditions = Vec::new();
+    for (operator, keys) in operators {
+        let Json::Object(keys) = keys else {
+            return Err(format!("the operator {operator} must hold an object").into());
+        };
+        if keys.is_empty() {
+            return Err(format!("the operator {operator} has no keys").into());
+        }
+        for (key, values) in keys {
+            let operator = format!("{}{operator}", unsaid_set(operator, key, home));
+            let condition = Condition::parse(&operator, key, values, variables);
+            let condition = condition.map_err(|flaw| flaw.at(values))?;
+            conditions.push(if home == Home::User {
+                condition.read_as_by_minio()
+            } else {
+                condition
+            });
+        }
+    }
+    Ok(conditions)
+}
+
+/// How the several values of a key count where the operator does not say it: one has to fit, or, negated, none may.
+fn unsaid_set(operator: &str, key: &str, home: Home<'_>) -> &'static str {
+    let has_several = Key::parse(key).is_some_and(|key| key.kind() == Kind::Texts);
+    match operator.strip_prefix("String").filter(|_| has_several && home == Home::User) {
+        None => "",
+        Some(rest) if rest.starts_with("Not") => "ForAllValues:",
+        Some(_) => "ForAnyValue:",
+    }
+}
+
+/// A text, or a list of one or more.
+pub(super) fn texts<'a>(value: &'a Json, what: &str) -> Result<Vec<&'a str>, String> {
+    let text = |item: &'a Json| match item {
+        Json::Text(text) => Some(text.as_str()),
+        _ => None,
+    };
+    let texts = value.items().iter().map(text).collect::<Option<Vec<_>>>();
+    texts
+        .filter(|texts| !texts.is_empty())
+        .ok_or_else(|| format!("{what} must be a text or a list of texts"))
+}
+
+type Members = [(String, Json)];
+
+fn members<'a>(value: &'a Json, what: &str, known: &[&str]) -> Result<&'a Members, Flaw> {
+    let Json::Object(members) = value else {
+        return Err(format!("{what} must be an object").into());
+    };
+    match members.iter().find(|(name, _)| !known.contains(&name.as_str())) {
+        None => Ok(members),
+        Some((name, value)) => {
+            Err(Flaw::from(format!("{what} holds the unknown element {name:?}")).at(value))
+        }
+    }
+}
+
+fn get<'a>(members: &'a Members, name: &str) -> Option<&'a Json> {
+    members.iter().find(|(there, _)| there == name).map(|(_, value)| value)
+}
+
+/// One of two elements that exclude each other, and whether it is the negated one.
+fn one_of<'a>(
+    [(plain, one), (negated, other)]: [(&str, Option<&'a Json>); 2],
+) -> Result<Option<(&'a Json, bool)>, String> {
+    match (one, other) {
+        (None, None) => Ok(None),
+        (Some(value), None) => Ok(Some((value, false))),
+        (None, Some(value)) => Ok(Some((value, true))),
+        (Some(_), Some(_)) => Err(format!("it holds both {plain} and {negated}")),
+    }
+}

@@ -1,0 +1,57 @@
+//! Why a document is no policy, and where.
+
+use basalt_wire::text_encoding;
+
+use super::json::{Json, Spot};
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Flaw {
+    /// What S3 says of all flaws of this kind, where it has one text for them. Programs compare it.
+    pub summary: Option<String>,
+    /// A phrase that says what exactly is wrong.
+    pub reason: String,
+    pub(super) spot: Option<Spot>,
+}
+
+impl Flaw {
+    pub fn new(summary: impl Into<String>, reason: impl Into<String>) -> Self {
+        Self { summary: Some(summary.into()), reason: reason.into(), spot: None }
+    }
+
+    /// Gives reasons this summary.
+    pub fn of(summary: &str) -> impl Fn(String) -> Self + Copy {
+        move |reason| Self::new(summary, reason)
+    }
+
+    /// It lies in this value, unless a part of that was named before.
+    pub fn at(self, value: &Json) -> Self {
+        Self { spot: self.spot.or(Some(value.spot())), ..self }
+    }
+
+    /// Begins the reason with what it is about.
+    pub fn within(self, part: &str) -> Self {
+        Self { reason: format!("{part}: {}", self.reason), ..self }
+    }
+
+    /// Ends the reason with its line, where `document` was `saved` on several.
+    pub fn with_line(mut self, document: &Json, saved: &[u8]) -> Self {
+        let text = text_encoding::narrow(saved).unwrap_or_default();
+        let spot = self.spot.take().filter(|_| text.trim_ascii_end().contains(&b'\n'));
+        if let Some(line) = spot.and_then(|spot| document.line_of(spot, &text)) {
+            self.reason += &format!(" (line {line})");
+        }
+        self
+    }
+}
+
+impl From<String> for Flaw {
+    fn from(reason: String) -> Self {
+        Self { summary: None, reason, spot: None }
+    }
+}
+
+impl From<&str> for Flaw {
+    fn from(reason: &str) -> Self {
+        reason.to_owned().into()
+    }
+}

@@ -1,0 +1,169 @@
+//! People whom the store does not know, but a provider of identities does: who the providers are, and who has come
+//! from one of them.
+//!
+//! A [`Guest`] is no user: its session token says who it is, and `identity` decides what it may do, each time
+//! anew, by the providers that are switched on.
+
+pub mod ldap;
+pub mod openid;
+
+use std::collections::BTreeMap;
+
+use basalt_config::environment::Environment;
+use basalt_config::error::Refusal;
+use serde::{Deserialize, Serialize};
+
+use crate::policy::{Fact, Facts, Key, Kind, Name};
+
+/// Those that are switched on.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Providers {
+    pub openid: Vec<openid::Provider>,
+    pub ldap: Option<ldap::Directory>,
+}
+
+/// Somebody who has signed in by a provider.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Guest {
+    /// By which policies and access keys know it.
+    pub name: String,
+    pub source: Source,
+    /// What policies may ask about it, by their keys.
+    pub says: BTreeMap<String, Said>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Source {
+    OpenId {
+        /// Its fingerprint.
+        provider: String,
+        subject: String,
+        /// Named by a claim, where no role decides.
+        policies: Vec<String>,
+    },
+    Ldap {
+        /// Its fingerprint.
+        directory: String,
+        /// By which it has signed in.
+        user: String,
+        /// By their distinguished names.
+        groups: Vec<String>,
+    },
+}
+
+/// What the rights of a guest rest on.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Standing {
+    /// Those of these names.
+    Policies(Vec<String>),
+    /// Those that entries of the directory have, by their distinguished names.
+    Entries(Vec<String>),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Said {
+    Text(String),
+    Texts(Vec<String>),
+}
+
+/// Why somebody is not let in.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the token has expired: get a new one from the identity provider")]
+    Expired,
+    #[error("{0}")]
+    Refused(String),
+    /// For the log: a stranger is not told where the provider is.
+    #[error("{0}")]
+    Unanswered(String),
+}
+
+impl Providers {
+    /// What is wrong with a provider's settings is told, whether or not it can be reached.
+    pub fn decide(environment: &Environment) -> Result<Self, Refusal> {
+        let (openid, ldap) =
+            (openid::providers(environment)?, ldap::Directory::decide(environment)?);
+        Ok(Self { openid, ldap })
+    }
+
+    /// `None` where the provider of a guest is not there any more.
+    pub fn standing(&self, guest: &Guest) -> Option<Standing> {
+        match &guest.source {
+            Source::OpenId { provider, policies, .. } => {
+                let provider = self.openid.iter().find(|one| one.fingerprint() == *provider)?;
+                Some(Standing::Policies(match &provider.grants {
+                    openid::Grants::Role { policies, .. } => policies.clone(),
+                    openid::Grants::Claim(_) => policies.clone(),
+                }))
+            }
+            Source::Ldap { directory, groups, .. } => {
+                self.ldap.as_ref().filter(|there| there.has_user(directory, &guest.name))?;
+                let entries = std::iter::once(&guest.name).chain(groups);
+                Some(Standing::Entries(entries.cloned().collect()))
+            }
+        }
+    }
+}
+
+impl Source {
+    /// By what the provider knows the guest.
+    pub fn subject(&self) -> &str {
+        match self {
+            Self::OpenId { subject, .. } => subject,
+            Self::Ldap { user, .. } => user,
+        }
+    }
+}
+
+impl Guest {
+    /// Those of a directory, by their distinguished names.
+    pub fn groups(&self) -> &[String] {
+        match &self.source {
+            Source::OpenId { .. } => &[],
+            Source::Ldap { groups, .. } => groups,
+        }
+    }
+
+    /// How many groups, policy names and claim values it has: a measure of its size in memory.
+    pub fn values(&self) -> usize {
+        let said = self.says.values().map(|said| match said {
+            Said::Text(_) => 1,
+            Said::Texts(texts) => texts.len(),
+        });
+        let (Source::OpenId { policies: names, .. } | Source::Ldap { groups: names, .. }) =
+            &self.source;
+        names.len() + said.sum::<usize>()
+    }
+
+    pub fn facts(&self) -> Facts {
+        let mut facts = Facts::default();
+        for (name, said) in &self.says {
+            let Some(key) = Key::parse(name) else { continue };
+            let fact = match (key.kind(), said) {
+                (Kind::Text, Said::Text(text)) => Fact::Text(text.clone()),
+                (Kind::Texts, Said::Texts(texts)) if !texts.is_empty() => {
+                    Fact::Texts(texts.clone())
+                }
+                _ => continue,
+            };
+            facts.set(key, fact);
+        }
+        if let Source::Ldap { user, groups, .. } = &self.source {
+            facts.set_text(Name::LdapUser, self.name.as_str());
+            facts.set_text(Name::LdapUserName, user.as_str());
+            if !groups.is_empty() {
+                facts.set(Key::Named(Name::LdapGroups), Fact::Texts(groups.clone()));
+            }
+        }
+        let named = [Name::TokenGroups, Name::LdapGroups].map(Key::Named);
+        if let Some(groups) = named.iter().find_map(|key| facts.get(key)).cloned() {
+            facts.set(Key::Named(Name::Groups), groups);
+        }
+        facts
+    }
+}
+
+fn misconfigured(section: &str, cause: impl Into<String>, remedy: &str) -> Refusal {
+    Refusal::usage(format!("the settings of {section} cannot be used"), cause, remedy)
+}

@@ -1,0 +1,363 @@
+//! A directory that is spoken to by LDAP: its settings, and who signs in by a name and a password that it knows.
+//!
+//! An account of its own looks people up; their password is tried as theirs, and their groups are looked up by that
+//! account again. Who is not there is told no more than who has the wrong password, after the same time.
+//!
+//! Directories find a name however it is spelled, and policies do not: somebody is called as the directory writes it.
+
+mod dn;
+mod filter;
+mod message;
+mod session;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_config::catalog::Section;
+use basalt_config::environment::Environment;
+use basalt_config::error::Refusal;
+use basalt_config::parse::is_on;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_transport::outbound::{Destination, Dialer};
+use basalt_wire::secret::Secret;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use futures_util::future::{Either, select};
+use futures_util::lock::Mutex;
+use sha2::{Digest, Sha256};
+
+use super::{Error, Guest, Source, misconfigured};
+use filter::{Filter, User};
+use session::{Conversation, Found, Scope};
+
+pub use dn::Dn;
+
+const SUBSYSTEM: &str = "identity_ldap";
+const PORT: u16 = 636;
+/// So many people sign in at the same moment; each has a connection to the directory.
+const TRYING_MAX: usize = 256;
+const PATIENCE: Duration = Duration::from_secs(20);
+/// Whoever is refused waits for so long, and for the others who try the same name.
+const REFUSED_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Directory {
+    to: Destination,
+    /// TLS begins on a connection that was plain.
+    starts_tls: bool,
+    /// Name and password of the account that looks people up.
+    account: (String, Secret),
+    people: Area,
+    groups: Option<Area>,
+}
+
+/// What is searched.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Area {
+    bases: Vec<String>,
+    filter: Filter,
+}
+
+/// What somebody is in a directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Entry {
+    User,
+    Group,
+}
+
+impl Directory {
+    /// `None` where it is not switched on.
+    pub fn decide(environment: &Environment) -> Result<Option<Self>, Refusal> {
+        let section = Section::of(SUBSYSTEM, "").expect("it is there");
+        let wrong = |cause: String, remedy: &str| misconfigured(SUBSYSTEM, cause, remedy);
+        let get = |key: &str| {
+            let setting = section.subsystem.setting(key).expect("it is there");
+            environment.get(&section.variable(setting)).map(|variable| variable.value.to_owned())
+        };
+        let switch = |key: &str, usual| match get(key) {
+            None => Ok(usual),
+            Some(text) => is_on(&text).map_err(|cause| wrong(cause, "write on or off")),
+        };
+        let Some(address) = get("server_addr") else { return Ok(None) };
+        if !switch("enable", true)? {
+            return Ok(None);
+        }
+        let (host, port) = host_and_port(&address).ok_or_else(|| {
+            wrong(format!("the server_addr {address} is none"), "write host:port, as ldap.corp:636")
+        })?;
+        let area = |bases: &str, filter: &str| {
+            let (Some(listed), Some(text)) = (get(bases), get(filter)) else { return Ok(None) };
+            let listed = listed.split(';').map(str::trim).filter(|base| !base.is_empty());
+            let bases: Vec<String> = listed.map(str::to_owned).collect();
+            if let Some(base) = bases.iter().find(|base| Dn::parse(base).is_none()) {
+                let remedy = "write distinguished names, separated by semicolons";
+                return Err(wrong(format!("{base:?} is no distinguished name"), remedy));
+            }
+            let remedy = "write a filter as (uid=%s)";
+            let filter = Filter::parse(&text).map_err(|cause| wrong(cause, remedy))?;
+            Ok(Some(Area { bases, filter }))
+        };
+        let people = area("user_dn_search_base_dn", "user_dn_search_filter")?;
+        let people = people.filter(|people| people.filter.names_user()).ok_or_else(|| {
+            let cause = "nothing says where people are, and by which name".to_owned();
+            wrong(cause, "set user_dn_search_base_dn, and a user_dn_search_filter with %s in it")
+        })?;
+        let groups = area("group_search_base_dn", "group_search_filter")?;
+        let starts_tls = switch("server_starttls", false)?;
+        let is_secure = !starts_tls && !switch("server_insecure", false)?;
+        let trusts_anybody = switch("tls_skip_verify", false)?;
+        let to = Destination { host, port, is_secure, trusts_anybody };
+        let password = Secret::new(get("lookup_bind_password").unwrap_or_default());
+        let account = (get("lookup_bind_dn").unwrap_or_default(), password);
+        Ok(Some(Self { to, starts_tls, account, people, groups }))
+    }
+
+    /// Whether the user `dn` belongs to this directory, having signed in at one with that fingerprint. A directory that has
+    /// moved to another address is recognised by its search bases.
+    pub(super) fn has_user(&self, fingerprint: &str, dn: &str) -> bool {
+        self.fingerprint() == fingerprint
+            || Dn::parse(dn).is_some_and(|dn| self.covers(Entry::User, &dn))
+    }
+
+    /// Whether `dn` is under one of the search bases.
+    fn covers(&self, entry: Entry, dn: &Dn) -> bool {
+        self.bases(entry).iter().filter_map(|base| Dn::parse(base)).any(|base| dn.is_below(&base))
+    }
+
+    /// A digest of its address.
+    fn fingerprint(&self) -> String {
+        let text = format!("ldap\n{}\n{}", self.to.host, self.to.port);
+        BASE64.encode(&Sha256::digest(text)[..16])
+    }
+
+    /// Who has that distinguished name in it, signs in as `user`, and is in these groups.
+    fn guest(&self, dn: &str, user: String, groups: &[String]) -> Option<Guest> {
+        let written = |dn: &str| Dn::parse(dn).map(|dn| dn.to_string());
+        let groups = groups.iter().filter_map(|group| written(group)).collect();
+        let source = Source::Ldap { directory: self.fingerprint(), user, groups };
+        Some(Guest { name: written(dn)?, source, says: BTreeMap::new() })
+    }
+
+    fn bases(&self, entry: Entry) -> &[String] {
+        match entry {
+            Entry::User => &self.people.bases,
+            Entry::Group => self.groups.as_ref().map_or(&[], |groups| &groups.bases),
+        }
+    }
+}
+
+fn host_and_port(address: &str) -> Option<(String, u16)> {
+    let authority: http::uri::Authority = address.parse().ok()?;
+    let host = authority.host().trim_matches(['[', ']']);
+    let port = match authority.port() {
+        Some(port) => port.as_str().parse().ok()?,
+        None => PORT,
+    };
+    (!host.is_empty() && !address.contains('@')).then(|| (host.to_owned(), port))
+}
+
+type Turns = BTreeMap<(IpAddr, String), Rc<Mutex<()>>>;
+
+/// Asks directories on one core.
+pub struct Client {
+    runtime: RuntimeHandle,
+    dialer: Dialer,
+    /// By where somebody is, and the name that it signs in by: one at a time, so that nobody guesses fast, and nobody
+    /// keeps the owner of a name from signing in elsewhere.
+    trying: RefCell<Turns>,
+}
+
+impl Client {
+    pub fn new(runtime: RuntimeHandle, dialer: Dialer) -> Self {
+        Self { runtime, dialer, trying: RefCell::default() }
+    }
+
+    /// Who signs in by this name and password, from there.
+    pub async fn guest(
+        &self,
+        directory: &Directory,
+        (name, password): (&str, &str),
+        from: IpAddr,
+    ) -> Result<Guest, Error> {
+        let turn = self.turn((from, folded(name)))?;
+        let _turn = turn.lock().await;
+        let began = self.runtime.now();
+        let outcome = self.in_time(self.look_up(directory, name, Some(password))).await;
+        if !matches!(outcome, Ok(Some(_))) {
+            let taken = self.runtime.now().since(began);
+            self.runtime.sleep(REFUSED_AFTER.saturating_sub(taken)).await;
+        }
+        let wrong = || Error::Refused("the name or the password is wrong".to_owned());
+        outcome?.ok_or_else(wrong)
+    }
+
+    fn turn(&self, who: (IpAddr, String)) -> Result<Rc<Mutex<()>>, Error> {
+        let mut trying = self.trying.borrow_mut();
+        trying.retain(|_, turn| Rc::strong_count(turn) > 1);
+        match trying.len() < TRYING_MAX {
+            true => Ok(Rc::clone(trying.entry(who).or_default())),
+            false => Err(Error::Unanswered("too many people sign in by LDAP at once".to_owned())),
+        }
+    }
+
+    /// Who would sign in by this name. It does not: for administrators, who answer for it.
+    pub async fn known(&self, directory: &Directory, name: &str) -> Result<Option<Guest>, Error> {
+        self.in_time(self.look_up(directory, name, None)).await
+    }
+
+    /// The name by which a directory knows an entry, given by its own name or, of a user, by the one that it signs in
+    /// by; `None` where there is none in the part of the directory that counts.
+    pub async fn find(
+        &self,
+        directory: &Directory,
+        entry: Entry,
+        name: &str,
+    ) -> Result<Option<String>, Error> {
+        let look = async {
+            let mut conversation = self.connect(directory).await?;
+            let found = match Dn::parse(name) {
+                None if entry == Entry::Group => None,
+                None => person(&mut conversation, directory, name).await?.map(|person| person.dn),
+                Some(dn) => {
+                    let found =
+                        conversation.search(&dn.to_string(), Scope::Base, every(), &[]).await?;
+                    found.and_then(|found| Some(found.into_iter().next()?.dn))
+                }
+            };
+            conversation.end().await;
+            let found = found.as_deref().and_then(Dn::parse);
+            Ok(found.filter(|found| directory.covers(entry, found)))
+        };
+        Ok(self.in_time(look).await?.map(|found| found.to_string()))
+    }
+
+    /// Whether it takes the account that looks people up.
+    pub async fn reaches(&self, directory: &Directory) -> bool {
+        let Ok(conversation) = self.in_time(self.connect(directory)).await else { return false };
+        conversation.end().await;
+        true
+    }
+
+    /// Whether it answers, and has all the places that are searched: else it would deny knowing anybody.
+    pub async fn is_whole(&self, directory: &Directory) -> bool {
+        let look = async {
+            let (mut conversation, mut is_whole) = (self.connect(directory).await?, true);
+            for base in [Entry::User, Entry::Group].iter().flat_map(|of| directory.bases(*of)) {
+                is_whole &= conversation.search(base, Scope::Base, every(), &[]).await?.is_some();
+            }
+            conversation.end().await;
+            Ok(is_whole)
+        };
+        self.in_time(look).await.unwrap_or(false)
+    }
+
+    async fn in_time<T>(
+        &self,
+        work: impl Future<Output = Result<T, session::Error>>,
+    ) -> Result<T, Error> {
+        let unanswered = |reason: String| Error::Unanswered(format!("LDAP: {reason}"));
+        match select(pin!(work), pin!(self.runtime.sleep(PATIENCE))).await {
+            Either::Left((outcome, _)) => outcome.map_err(|error| unanswered(error.to_string())),
+            Either::Right(_) => Err(unanswered("no answer in time".to_owned())),
+        }
+    }
+
+    async fn connect(&self, directory: &Directory) -> Result<Conversation, session::Error> {
+        let mut conversation = Conversation::new((self.dialer)(directory.to.clone()).await?);
+        if directory.starts_tls {
+            conversation = conversation.start_tls().await?;
+        }
+        take_account(&mut conversation, directory).await?;
+        Ok(conversation)
+    }
+
+    /// `None` where the name is wrong, or the password if one has to be right.
+    async fn look_up(
+        &self,
+        directory: &Directory,
+        name: &str,
+        password: Option<&str>,
+    ) -> Result<Option<Guest>, session::Error> {
+        let mut conversation = self.connect(directory).await?;
+        let Some(Person { dn, name }) = person(&mut conversation, directory, name).await? else {
+            return Ok(None);
+        };
+        if let Some(password) = password {
+            if !conversation.knows(&dn, password).await? {
+                return Ok(None);
+            }
+            take_account(&mut conversation, directory).await?;
+        }
+        let mut groups = Vec::new();
+        if let Some(Area { bases, filter }) = &directory.groups {
+            for base in bases {
+                let filter = filter.with(User { name: &name, dn: &dn });
+                let found = conversation.search(base, Scope::Subtree, filter, &[]).await?;
+                groups.extend(found.into_iter().flatten().map(|group| group.dn));
+            }
+        }
+        conversation.end().await;
+        Ok(directory.guest(&dn, name, &groups))
+    }
+}
+
+/// The filter that finds any entry.
+fn every() -> rasn_ldap::Filter {
+    rasn_ldap::Filter::Present("objectClass".into())
+}
+
+async fn take_account(
+    conversation: &mut Conversation,
+    directory: &Directory,
+) -> Result<(), session::Error> {
+    let (dn, password) = &directory.account;
+    match conversation.bind(dn, password.reveal()).await? {
+        true => Ok(()),
+        false => Err(session::Error::Account),
+    }
+}
+
+struct Person {
+    dn: String,
+    /// By which it signs in.
+    name: String,
+}
+
+/// The same for the usual spellings of a name.
+fn folded(name: &str) -> String {
+    name.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase()
+}
+
+/// The one entry of this name. Several are none: nobody could say which is meant.
+async fn person(
+    conversation: &mut Conversation,
+    directory: &Directory,
+    typed: &str,
+) -> Result<Option<Person>, session::Error> {
+    let Area { bases, filter } = &directory.people;
+    let (attributes, mut found) = (filter.naming_attributes().unwrap_or_default(), Vec::new());
+    for base in bases {
+        let filter = filter.with(User { name: typed, dn: "" });
+        let more = conversation.search(base, Scope::Subtree, filter, &attributes).await?;
+        found.extend(more.unwrap_or_default());
+    }
+    let Some(Found { dn, values }) = found.pop() else { return Ok(None) };
+    if !found.is_empty() {
+        return Err(session::Error::Ambiguous);
+    }
+    // It may have been found by what the account can search and not read.
+    let is_hidden = attributes.is_empty() || values.len() < attributes.len();
+    let written = values.into_iter().flatten().find(|value| folded(value) == folded(typed));
+    let name = written.or_else(|| is_hidden.then(|| typed.to_owned()));
+    Ok(name.map(|name| Person { dn, name }))
+}
+
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,295 @@
+//! Providers of OpenID Connect: their settings, and who comes with a token of theirs.
+
+mod code_flow;
+mod issuer;
+mod key;
+mod tenant;
+mod token;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use basalt_config::catalog::{Section, subsystem};
+use basalt_config::environment::Environment;
+use basalt_config::error::Refusal;
+use basalt_config::parse::is_on;
+use basalt_config::stored::Stored;
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_transport::outbound::{Runner, masked};
+use basalt_wire::secret::Secret;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use http::Uri;
+use serde_json::Value;
+use sha1::Sha1;
+use sha2::{Digest, Sha256};
+
+use super::{Error, Guest, Said, Source, misconfigured};
+use crate::policy::{Key, Kind};
+use issuer::Issuers;
+use token::{Checked, Claims, Doubt, Expected};
+
+pub use code_flow::{Attempt, Brought, Client};
+
+const SUBSYSTEM: &str = "identity_openid";
+/// Longer claims are none that a policy could ask about.
+const CLAIM_BYTES_MAX: usize = 1024;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Provider {
+    /// As operators call it; empty for the one that needs no name.
+    pub name: String,
+    config_url: Uri,
+    client_id: String,
+    pub grants: Grants,
+    asks_userinfo: bool,
+    pub client: Client,
+}
+
+/// What decides about the policies of whoever comes from a provider.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Grants {
+    /// The claim of this name.
+    Claim(String),
+    /// The provider's settings; clients ask for it by its ARN.
+    Role { arn: String, policies: Vec<String> },
+}
+
+/// What is asked for by somebody who shows a token.
+#[derive(Clone, Copy, Debug)]
+pub struct Shown<'a> {
+    pub token: &'a str,
+    /// Lets its bearer read claims that the token does not have.
+    pub access_token: Option<&'a str>,
+    /// What the token has to repeat, where this server began the sign-in.
+    pub nonce: Option<&'a str>,
+}
+
+impl From<Doubt> for Error {
+    fn from(doubt: Doubt) -> Self {
+        match doubt {
+            Doubt::Expired => Self::Expired,
+            other => Self::Refused(format!("the token is refused: {other}")),
+        }
+    }
+}
+
+/// All that are switched on. At most one of them has no role: nobody could say which is meant.
+pub(super) fn providers(environment: &Environment) -> Result<Vec<Provider>, Refusal> {
+    let subsystem = subsystem(SUBSYSTEM).expect("it is there");
+    let mut providers = Vec::new();
+    for name in Stored::default().targets(subsystem, environment) {
+        providers.extend(Provider::decide(environment, &name)?);
+    }
+    let mut clients = BTreeSet::new();
+    for provider in &providers {
+        if !clients.insert(&provider.client_id) {
+            let cause = format!("the client_id {} stands in two of them", provider.client_id);
+            return Err(misconfigured(SUBSYSTEM, cause, "give each a client of its own"));
+        }
+    }
+    let by_claim = providers.iter().filter(|one| matches!(one.grants, Grants::Claim(_)));
+    if by_claim.count() > 1 {
+        let cause = "two providers have no role_policy, and nothing says which of them is asked";
+        return Err(misconfigured(SUBSYSTEM, cause, "give all but one of them a role_policy"));
+    }
+    Ok(providers)
+}
+
+impl Provider {
+    /// `None` where it is not switched on.
+    fn decide(environment: &Environment, name: &str) -> Result<Option<Self>, Refusal> {
+        let section = Section::of(SUBSYSTEM, name);
+        let Some(section) = section else {
+            let remedy = "name it by letters, digits, dots, dashes and underscores";
+            return Err(misconfigured(SUBSYSTEM, format!("{name:?} is no name of one"), remedy));
+        };
+        let wrong = |cause: String, remedy| misconfigured(&section.name(), cause, remedy);
+        let get = |key: &str| {
+            let setting = section.subsystem.setting(key).expect("it is there");
+            environment.get(&section.variable(setting)).map(|variable| variable.value.to_owned())
+        };
+        let switch = |text: &str| is_on(text).map_err(|cause| wrong(cause, "write on or off"));
+        let (config_url, client_id) = (get("config_url"), get("client_id"));
+        let is_enabled = match get("enable") {
+            Some(text) => switch(&text)?,
+            None => config_url.is_some() || client_id.is_some(),
+        };
+        if !is_enabled {
+            return Ok(None);
+        }
+        let missing = |key| wrong(format!("its {key} is missing"), "set it, or enable=off");
+        let config_url = config_url.ok_or_else(|| missing("config_url"))?;
+        let parsed = config_url.parse::<Uri>().ok();
+        let is_url = |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+        let config_url = parsed.filter(is_url).ok_or_else(|| {
+            let remedy = "write https://…/.well-known/openid-configuration";
+            wrong(format!("the config_url {} is no URL", masked(&config_url)), remedy)
+        })?;
+        let client_id = client_id.ok_or_else(|| missing("client_id"))?;
+        let claim = get("claim_name");
+        let grants = match get("role_policy") {
+            Some(_) if claim.as_deref().is_some_and(|claim| claim != "policy") => {
+                let cause = "it has both a role_policy and a claim_name".to_owned();
+                return Err(wrong(cause, "policies come from one of them: reset the other"));
+            }
+            Some(policies) => {
+                let region = environment.first_of(&["SITE_REGION", "REGION", "REGION_NAME"]);
+                let arn = role_arn(region.map_or("", |region| region.value), &client_id);
+                Grants::Role { arn, policies: listed(&policies).map(str::to_owned).collect() }
+            }
+            None => {
+                let prefix = get("claim_prefix").unwrap_or_default();
+                Grants::Claim(prefix + claim.as_deref().unwrap_or("policy"))
+            }
+        };
+        let asks_userinfo = get("claim_userinfo").map_or(Ok(false), |text| switch(&text))?;
+        let client = Client {
+            is_offered: environment
+                .get("BROWSER")
+                .is_none_or(|variable| is_on(variable.value) == Ok(true)),
+            title: get("display_name").unwrap_or_else(|| section.name()),
+            redirect_uri: get("redirect_uri"),
+            follows_host: get("redirect_uri_dynamic").is_some_and(|text| is_on(&text) == Ok(true)),
+            secret: get("client_secret").map(Secret::new),
+            scopes: code_flow::scopes(get("scopes").as_deref()),
+        };
+        let name = name.to_owned();
+        Ok(Some(Self { name, config_url, client_id, grants, asks_userinfo, client }))
+    }
+
+    pub fn role_arn(&self) -> Option<&str> {
+        match &self.grants {
+            Grants::Role { arn, .. } => Some(arn),
+            Grants::Claim(_) => None,
+        }
+    }
+
+    /// Tells it from others that may have its name later: sessions are good with this one alone.
+    pub fn fingerprint(&self) -> String {
+        let text = format!("openid\n{}\n{}", self.config_url, self.client_id);
+        BASE64.encode(&Sha256::digest(text)[..16])
+    }
+}
+
+/// As MinIO makes it, so that clients need not be told another one.
+fn role_arn(region: &str, client_id: &str) -> String {
+    format!("arn:minio:iam:{region}::role/{}", BASE64.encode(Sha1::digest(client_id)))
+}
+
+/// Names in a text, separated by commas.
+fn listed(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|name| !name.is_empty())
+}
+
+/// Lets people in on one core.
+pub struct Verifier {
+    issuers: Issuers,
+}
+
+impl Verifier {
+    pub fn new(runtime: RuntimeHandle, runner: Runner) -> Self {
+        Self { issuers: Issuers::new(runtime, runner) }
+    }
+
+    /// Who shows a token of this provider's, and until when that is good, in milliseconds since 1970.
+    pub async fn guest(
+        &self,
+        provider: &Provider,
+        shown: Shown<'_>,
+        now_ms: u64,
+    ) -> Result<(Guest, u64), Error> {
+        let at = &provider.config_url;
+        let mut issuer = self.issuers.get(at).await.map_err(Error::Unanswered)?;
+        let mut claims = match token::verified(shown.token, &issuer.keys) {
+            Err(Doubt::Signature) => {
+                issuer = self.issuers.renewed(at).await.map_err(Error::Unanswered)?;
+                token::verified(shown.token, &issuer.keys)?
+            }
+            verified => verified?,
+        };
+        let expected = Expected { issuer: &issuer.name, client_id: &provider.client_id, now_ms };
+        let Checked { iss, subject, ends } = token::check(&claims, &expected)?;
+        let name = guest_name(subject, iss);
+        if shown
+            .nonce
+            .is_some_and(|nonce| claims.get("nonce").and_then(Value::as_str) != Some(nonce))
+        {
+            return Err(Doubt::Nonce.into());
+        }
+        let subject = subject.to_owned();
+        if provider.asks_userinfo {
+            let missing = || Error::Refused("the WebIdentityAccessToken is missing".to_owned());
+            let access_token = shown.access_token.ok_or_else(missing)?;
+            let more = self.issuers.userinfo(&issuer, access_token).await;
+            add(&mut claims, more.map_err(Error::Unanswered)?, &subject)?;
+        }
+        let policies = match &provider.grants {
+            Grants::Role { .. } => Vec::new(),
+            Grants::Claim(claim) => named_by(&claims, claim)?,
+        };
+        let guest = Guest {
+            name,
+            source: Source::OpenId { provider: provider.fingerprint(), subject, policies },
+            says: said(&claims),
+        };
+        Ok((guest, ends.saturating_mul(1000)))
+    }
+}
+
+/// Adds what the token does not say. It has to be of the same person: an access token may be somebody else's.
+fn add(claims: &mut Claims, more: Claims, subject: &str) -> Result<(), Error> {
+    if more.get("sub").and_then(Value::as_str) != Some(subject) {
+        let text = "the WebIdentityAccessToken is not of whoever the WebIdentityToken is of";
+        return Err(Error::Refused(text.to_owned()));
+    }
+    for (name, value) in more {
+        claims.entry(name).or_insert(value);
+    }
+    Ok(())
+}
+
+/// As with MinIO: the same person has the same name whatever the provider calls it, and no user of the store has it.
+fn guest_name(subject: &str, issuer: &str) -> String {
+    BASE64.encode(Sha256::digest(format!("openid:{subject}:{issuer}")))
+}
+
+fn named_by(claims: &Claims, claim: &str) -> Result<Vec<String>, Error> {
+    let texts: Vec<&str> = match claims.get(claim) {
+        Some(Value::String(text)) => vec![text],
+        Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).collect(),
+        _ => {
+            let text = format!(
+                "{claim} claim missing from the JWT token, credentials will not be generated"
+            );
+            return Err(Error::Refused(text));
+        }
+    };
+    let names: BTreeSet<&str> = texts.into_iter().flat_map(listed).collect();
+    Ok(names.into_iter().map(str::to_owned).collect())
+}
+
+/// What policies may ask about, of all that is claimed.
+fn said(claims: &Claims) -> BTreeMap<String, Said> {
+    let said = |claim: &str, value: &Value| {
+        let name = format!("jwt:{claim}");
+        // Keys are compared without case, claims are not: another one does not pass itself off as this.
+        let key = Key::parse(&name).filter(|key| key.is_written(&name))?;
+        let said = match (key.kind(), value) {
+            (Kind::Text, Value::String(text)) if text.len() <= CLAIM_BYTES_MAX => {
+                Said::Text(text.clone())
+            }
+            (Kind::Texts, Value::String(text)) => Said::Texts(vec![text.clone()]),
+            (Kind::Texts, Value::Array(list)) => {
+                let texts = list.iter().filter_map(Value::as_str).map(str::to_owned);
+                Said::Texts(texts.collect())
+            }
+            _ => return None,
+        };
+        Some((name, said))
+    };
+    claims.iter().filter_map(|(claim, value)| said(claim, value)).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,172 @@
+//! The sign-in of a browser by an authorization code (OpenID Connect Core 3.1, RFC 7636): where it is sent, and who it
+//! is when it comes back.
+//!
+//! Nothing is kept in between but an [`Attempt`], which the browser carries. Its state ties the way back to that browser,
+//! its verifier the code, and its nonce the token. That a code is good once is the provider's to see to.
+
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_wire::percent::encoded;
+use basalt_wire::secret::{Secret, random_text};
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
+use http::HeaderValue;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::issuer::Issuer;
+use super::{Provider, Shown, Verifier, tenant};
+use crate::providers::{Error, Guest};
+
+/// Of five bits each.
+const RANDOM_CHARACTERS: usize = 52;
+
+/// What this server is as the client of a provider.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Client {
+    /// Browsers may sign in by it.
+    pub is_offered: bool,
+    /// What they are shown as the provider's name.
+    pub title: String,
+    /// Where they come back, if the operator says so.
+    pub redirect_uri: Option<String>,
+    /// Else they come back to the host that they asked, whatever the server's public address is.
+    pub follows_host: bool,
+    pub secret: Option<Secret>,
+    /// Separated by blanks.
+    pub(super) scopes: String,
+}
+
+/// A sign-in that has begun. It leaves the server sealed only.
+#[derive(Serialize, Deserialize)]
+pub struct Attempt {
+    /// Its fingerprint.
+    provider: String,
+    redirect_uri: String,
+    state: String,
+    nonce: String,
+    verifier: String,
+    ends_ms: u64,
+}
+
+/// What a provider has given a browser on its way back.
+#[derive(Clone, Copy)]
+pub struct Brought<'a> {
+    pub code: &'a str,
+    /// Which provider that was (RFC 9207).
+    pub issuer: Option<&'a str>,
+}
+
+impl Attempt {
+    pub const GOOD_FOR: Duration = Duration::from_secs(10 * 60);
+
+    pub fn new(provider: &Provider, redirect_uri: String, now_ms: u64) -> Self {
+        let [state, nonce, verifier] = [RANDOM_CHARACTERS; 3].map(random_text);
+        let ends_ms = now_ms + Self::GOOD_FOR.as_secs() * 1000;
+        Self { provider: provider.fingerprint(), redirect_uri, state, nonce, verifier, ends_ms }
+    }
+
+    /// Its state begins with `mark`, by which it is told from others before it is opened.
+    pub fn marked(self, mark: &str) -> Self {
+        Self { state: format!("{mark}{}", self.state), ..self }
+    }
+
+    pub fn awaits(&self, state: &str, now_ms: u64) -> bool {
+        now_ms < self.ends_ms && Secret::new(state) == Secret::new(self.state.as_str())
+    }
+
+    pub fn is_with(&self, provider: &Provider) -> bool {
+        self.provider == provider.fingerprint()
+    }
+}
+
+impl Verifier {
+    /// The address at the provider that a browser is sent to.
+    pub async fn way_there(&self, provider: &Provider, attempt: &Attempt) -> Result<String, Error> {
+        let issuer = self.issuers.get(&provider.config_url).await.map_err(Error::Unanswered)?;
+        let at = issuer.authorization.clone().map_err(Error::Unanswered)?;
+        let query = form(&[
+            ("response_type", "code"),
+            ("client_id", &provider.client_id),
+            ("redirect_uri", &attempt.redirect_uri),
+            ("scope", &provider.client.scopes),
+            ("state", &attempt.state),
+            ("nonce", &attempt.nonce),
+            ("code_challenge", &BASE64.encode(Sha256::digest(&attempt.verifier))),
+            ("code_challenge_method", "S256"),
+        ]);
+        Ok(format!("{at}{}{query}", if at.query().is_some() { '&' } else { '?' }))
+    }
+
+    /// As [`Self::guest`], for a browser that has come back.
+    pub async fn guest_by_code(
+        &self,
+        provider: &Provider,
+        attempt: &Attempt,
+        brought: Brought<'_>,
+        now_ms: u64,
+    ) -> Result<(Guest, u64), Error> {
+        let issuer = self.issuers.get(&provider.config_url).await.map_err(Error::Unanswered)?;
+        // One provider is not shown the code of another.
+        if brought.issuer.map_or(issuer.names_itself, |name| !tenant::covers(&issuer.name, name)) {
+            let text = "the answer is not of the identity provider that was asked";
+            return Err(Error::Refused(text.to_owned()));
+        }
+        let (form, authorization) = redemption(provider, &issuer, attempt, brought.code);
+        let tokens = self.issuers.redeem(&issuer, form, authorization).await;
+        let spent = || {
+            Error::Refused("the identity provider does not take this code, or not again".to_owned())
+        };
+        let tokens = tokens.map_err(Error::Unanswered)?.ok_or_else(spent)?;
+        let missing =
+            || Error::Unanswered(format!("{}: it gives no id_token for a code", issuer.name));
+        let shown = Shown {
+            token: tokens["id_token"].as_str().ok_or_else(missing)?,
+            access_token: tokens["access_token"].as_str(),
+            nonce: Some(&attempt.nonce),
+        };
+        self.guest(provider, shown, now_ms).await
+    }
+}
+
+/// The form that asks for the tokens of a code, and the header by which the client proves itself.
+fn redemption(
+    provider: &Provider,
+    issuer: &Issuer,
+    attempt: &Attempt,
+    code: &str,
+) -> (String, Option<HeaderValue>) {
+    let mut fields = vec![
+        ("grant_type", "authorization_code"),
+        ("code", code),
+        ("redirect_uri", &attempt.redirect_uri),
+        ("code_verifier", &attempt.verifier),
+    ];
+    match provider.client.secret.as_ref().map(Secret::reveal) {
+        Some(secret) if !issuer.takes_secret_in_form => {
+            let pair =
+                STANDARD.encode(format!("{}:{}", encoded(&provider.client_id), encoded(secret)));
+            let mut basic = HeaderValue::from_str(&format!("Basic {pair}")).expect("ASCII");
+            basic.set_sensitive(true);
+            (form(&fields), Some(basic))
+        }
+        secret => {
+            fields.push(("client_id", &provider.client_id));
+            fields.extend(secret.map(|secret| ("client_secret", secret)));
+            (form(&fields), None)
+        }
+    }
+}
+
+fn form(fields: &[(&str, &str)]) -> String {
+    let pairs = fields.iter().map(|(name, value)| format!("{name}={}", encoded(value)));
+    pairs.collect::<Vec<_>>().join("&")
+}
+
+/// Of the setting. Without `openid` a provider gives no token that says who has signed in.
+pub(super) fn scopes(setting: Option<&str>) -> String {
+    let named = setting.unwrap_or("profile,email").split([',', ' ']);
+    let more = named.filter(|scope| !matches!(*scope, "" | "openid"));
+    std::iter::once("openid").chain(more).collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,178 @@
+//! The latest events of one core, for those who listen on any node. They ask again and again; a core keeps only what
+//! somebody has lately asked for, so a busy bucket costs the listeners of another nothing.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use basalt_engine::seam::Moment;
+use basalt_net::wire::message::{Awaited, Told};
+use serde::Deserialize;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Event;
+use super::filter::Filter;
+use super::kind::{Kind, Kinds};
+use crate::ring_buffer::Ring;
+
+/// Who has not asked again for so long has left.
+const PATIENCE: Duration = Duration::from_secs(30);
+const BYTES_MAX: usize = 4 << 20;
+
+/// What one listener wants.
+pub struct Interest {
+    pub kinds: Kinds,
+    /// `None`: all.
+    pub bucket: Option<String>,
+    pub filter: Filter,
+}
+
+impl Interest {
+    /// What nodes are asked for, which may be more.
+    pub fn awaited(&self) -> Awaited {
+        Awaited { kinds: self.kinds.0, bucket: self.bucket.as_deref().map(fingerprint) }
+    }
+
+    /// What it wants of what nodes have told, each line with its bucket, in the order of their clocks.
+    pub fn lines<'a>(&self, told: &'a [Told]) -> Vec<(&'a str, &'a str)> {
+        let lines = told.iter().flat_map(|told| told.lines.split_inclusive('\n'));
+        let mut lines: Vec<_> = lines.filter_map(|line| Some((self.wanted(line)?, line))).collect();
+        lines.sort_by_key(|(record, _)| record.time);
+        lines.into_iter().map(|(record, line)| (record.s3.bucket.name, line)).collect()
+    }
+
+    fn wanted<'a>(&self, line: &'a str) -> Option<Record<'a>> {
+        let Line { records: [record] } = serde_json::from_str(line).ok()?;
+        let About { bucket, object } = &record.s3;
+        let is_of_bucket = self.bucket.as_ref().is_none_or(|wanted| wanted == bucket.name);
+        (is_of_bucket && self.filter.passes(&object.key)).then_some(record)
+    }
+}
+
+/// As much of a line as decides who gets it.
+#[derive(Deserialize)]
+struct Line<'a> {
+    #[serde(rename = "Records", borrow)]
+    records: [Record<'a>; 1],
+}
+
+#[derive(Deserialize)]
+struct Record<'a> {
+    #[serde(rename = "eventTime")]
+    time: &'a str,
+    s3: About<'a>,
+}
+
+#[derive(Deserialize)]
+struct About<'a> {
+    #[serde(borrow)]
+    bucket: Bucket<'a>,
+    object: Object,
+}
+
+#[derive(Deserialize)]
+struct Bucket<'a> {
+    name: &'a str,
+}
+
+#[derive(Deserialize)]
+struct Object {
+    key: String,
+}
+
+fn fingerprint(bucket: &str) -> u64 {
+    xxh3_64(bucket.as_bytes())
+}
+
+fn includes(awaited: Awaited, kind: Kind, bucket: u64) -> bool {
+    Kinds(awaited.kinds).have(kind) && awaited.bucket.is_none_or(|awaited| awaited == bucket)
+}
+
+pub struct Listeners {
+    /// Each until when.
+    awaited: RefCell<Vec<(Awaited, Moment)>>,
+    recent: RefCell<Ring<Kept>>,
+}
+
+struct Kept {
+    kind: Kind,
+    bucket: u64,
+    line: String,
+}
+
+impl Default for Listeners {
+    fn default() -> Self {
+        Self { awaited: RefCell::default(), recent: RefCell::new(Ring::new(BYTES_MAX)) }
+    }
+}
+
+impl Listeners {
+    /// All that a request looks at while there are none.
+    pub fn are_there(&self) -> bool {
+        !self.awaited.borrow().is_empty()
+    }
+
+    pub fn want(&self, now: Moment, kind: Kind, bucket: &str) -> bool {
+        let (mut awaited, bucket) = (self.awaited.borrow_mut(), fingerprint(bucket));
+        awaited.retain(|(_, until)| now <= *until);
+        if awaited.is_empty() {
+            self.recent.borrow_mut().clear();
+        }
+        awaited.iter().any(|(awaited, _)| includes(*awaited, kind, bucket))
+    }
+
+    pub fn keep(&self, now: Moment, event: &Event<'_>) {
+        let kept = Kept { kind: event.kind, bucket: fingerprint(event.bucket), line: event.line() };
+        self.recent.borrow_mut().push(now.0, kept.line.len(), kept);
+    }
+
+    /// The events of a span of time, its end included. More will be wanted, for a while.
+    pub fn tell(&self, awaited: Awaited, after: Moment, until: Moment) -> Vec<(Moment, String)> {
+        let mut all = self.awaited.borrow_mut();
+        all.retain(|(other, end)| *other != awaited && until <= *end);
+        all.push((awaited, until.plus(PATIENCE)));
+        // Who asks for the first time is told nothing of before.
+        if after == Moment::default() {
+            return Vec::new();
+        }
+        let recent = self.recent.borrow();
+        let kept = recent.after(after.0).take_while(|(at, _)| *at <= until.0);
+        let kept = kept.filter(|(_, kept)| includes(awaited, kept.kind, kept.bucket));
+        kept.map(|(at, kept)| (Moment(at), kept.line.clone())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use basalt_engine::units::DeploymentId;
+
+    use super::*;
+    use crate::events::{Cause, Version};
+
+    #[test]
+    fn events_of_several_nodes_are_ordered_within_a_second() {
+        let line = |kind, bucket, at_ms| {
+            let (version, cause, deployment) =
+                (Version::default(), Cause::default(), DeploymentId(1));
+            let (key, sequencer, region, host_id) = ("key", 0, "", "");
+            Event {
+                kind,
+                bucket,
+                key,
+                version,
+                cause,
+                at_ms,
+                sequencer,
+                region,
+                deployment,
+                host_id,
+            }
+            .line()
+        };
+        let lines =
+            [line(Kind::Delete, "one", 2), line(Kind::Put, "one", 1), line(Kind::Put, "other", 1)];
+        let interest =
+            Interest { kinds: Kinds(!0), bucket: Some("one".into()), filter: Filter::default() };
+        let told = lines.clone().map(|lines| Told { until: 1, lines });
+        assert_eq!(interest.lines(&told), [("one", &*lines[1]), ("one", &*lines[0])]);
+    }
+}

@@ -1,0 +1,9 @@
+//! The log, request traces, audit entries, bucket events and their webhooks.
+
+pub mod events;
+pub mod log_forwarder;
+pub mod logging;
+mod ring_buffer;
+pub mod subscription;
+pub mod trace;
+pub mod webhook;

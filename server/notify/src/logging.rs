@@ -1,0 +1,57 @@
+//! Sets up logging to standard error. [`recent`] keeps the latest lines for remote readers.
+
+mod escaping;
+mod recent;
+
+use std::io::{self, IsTerminal};
+
+use basalt_config::environment::Variable;
+use basalt_config::error::Refusal;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer, fmt, registry};
+
+pub use recent::{since, troubles_since};
+
+/// Starts logging. A filter that cannot be understood is refused, after logging has started.
+pub fn start(json: bool, filter: Option<Variable<'_>>) -> Result<(), Refusal> {
+    let parsed = filter.as_ref().map(|filter| EnvFilter::try_new(filter.value)).transpose();
+    let (filter, result) = match (parsed, &filter) {
+        (Ok(Some(parsed)), _) => (parsed, Ok(())),
+        (Err(error), Some(filter)) => (default_filter(), Err(unclear(filter, &error.to_string()))),
+        _ => (default_filter(), Ok(())),
+    };
+    // A line that cannot be written is lost. Told of on standard error, it would panic: that is what
+    // cannot be written to.
+    let lines = fmt::layer().with_writer(io::stderr).log_internal_errors(false);
+    let lines = if json {
+        lines.json().flatten_event(true).boxed()
+    } else {
+        let colour = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+        lines.with_ansi(colour).with_target(false).fmt_fields(escaping::EscapedFields).boxed()
+    };
+    registry().with(filter).with(lines).with(recent::Keeper).init();
+    result
+}
+
+/// Captures this thread's log output during `work`, isolated from other tests.
+#[cfg(any(test, feature = "testing"))]
+pub fn during(work: impl FnOnce()) -> String {
+    let after = |number| since(number, basalt_engine::units::DeploymentId(0), "node");
+    let before = after(0).until;
+    tracing::subscriber::with_default(registry().with(recent::Keeper), work);
+    after(before).lines
+}
+
+fn default_filter() -> EnvFilter {
+    EnvFilter::new("info")
+}
+
+fn unclear(filter: &Variable<'_>, cause: &str) -> Refusal {
+    Refusal::usage(
+        format!("{}={} is not a valid log filter", filter.name, filter.value),
+        cause,
+        "set it to error, warn, info, debug or trace, or to levels by module such as \
+         info,basalt_engine=debug",
+    )
+}

@@ -1,0 +1,113 @@
+//! What is left of a request once it was answered, for operators: those who look on (`mc admin trace`), and audits.
+//!
+//! A trace is made only where somebody wants it: a request looks at one flag of its core ([`Onlookers`]). What could
+//! sign, open or prove anything is never in it ([`redact`]).
+
+mod api_names;
+mod audit_entry;
+mod event;
+pub mod redact;
+mod subscribers;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use basalt_wire::percent::decode;
+use http::{Method, Version};
+
+pub use api_names::name_of_call;
+pub use subscribers::{Audit, Onlookers};
+
+/// What is told where a client left before it was answered: 499, as proxies have it.
+const STATUS_OF_THE_LEFT: u16 = 499;
+
+#[derive(Clone, Debug)]
+pub struct Trace {
+    pub request_id: String,
+    pub began_ms: u64,
+    /// Until the last byte of the answer was handed over.
+    pub lasted: Duration,
+    pub client: IpAddr,
+    pub asked: Asked,
+    pub method: Method,
+    pub version: Version,
+    pub path: String,
+    pub query: String,
+    pub headers: Headers,
+    /// Once the signature was verified.
+    pub signer: Option<Signer>,
+    pub answered: Option<Answered>,
+    /// Why the request was refused, or failed.
+    pub error: Option<String>,
+    pub head_bytes: u64,
+    /// Of its body, and of that of the answer.
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+}
+
+/// Names and values, without secrets.
+pub type Headers = Vec<(String, String)>;
+
+/// What a request asks for, and of what.
+#[derive(Clone, Debug)]
+pub struct Asked {
+    pub of: Service,
+    /// By MinIO's name, where it has one.
+    pub api: String,
+    pub bucket: Option<String>,
+    pub key: Option<String>,
+    /// The keys that its body names, each with a version if it names one.
+    pub objects: Vec<(String, Option<String>)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Service {
+    S3,
+    Administration,
+    /// Makes temporary credentials.
+    Tokens,
+    Health,
+    Metrics,
+}
+
+/// Who signed a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Signer {
+    pub access_key: String,
+    /// Whose that is.
+    pub user: String,
+}
+
+#[derive(Clone, Debug)]
+pub struct Answered {
+    pub status: u16,
+    pub headers: Headers,
+    /// When its first byte could be sent.
+    pub after: Duration,
+}
+
+impl Trace {
+    pub fn status(&self) -> u16 {
+        self.answered.as_ref().map_or(STATUS_OF_THE_LEFT, |answered| answered.status)
+    }
+
+    fn plain_path(&self) -> String {
+        decode(&self.path, false).unwrap_or_else(|| self.path.clone())
+    }
+
+    fn has_failed(&self) -> bool {
+        self.status() >= 400
+    }
+}
+
+impl Service {
+    fn name(self) -> &'static str {
+        match self {
+            Self::S3 => "s3",
+            Self::Administration => "admin",
+            Self::Tokens => "sts",
+            Self::Health => "health",
+            Self::Metrics => "metrics",
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! What no trace shows: whatever could sign, open or prove something. It is told by what it is called, so that what
+//! clients of later days send is hidden too. Object keys are shown as they are, whatever they look like.
+
+use basalt_wire::percent::decode;
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+
+use super::Headers;
+
+const HIDDEN: &str = "*REDACTED*";
+/// Names that have one of these in them have secrets as values.
+const WORDS: [&str; 11] = [
+    "api-key",
+    "apikey",
+    "assertion",
+    "authorization",
+    "cookie",
+    "customer-key",
+    "passphrase",
+    "password",
+    "secret",
+    "signature",
+    "token",
+];
+/// Parameters by which a browser signs in.
+const OF_SIGN_IN: [&str; 3] = ["code", "nonce", "state"];
+/// Parameters and headers whose values are keys, or parts of keys.
+const OF_KEYS: [&str; 6] =
+    ["delimiter", "key-marker", "marker", "prefix", "start-after", "x-amz-copy-source"];
+
+fn speaks_of_secrets(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    WORDS.iter().any(|word| text.contains(word))
+}
+
+/// Names are written as HTTP/1.1 has them since ever, which clients look for: `Content-Type`.
+pub fn headers(headers: &HeaderMap) -> Headers {
+    let shown = headers.iter().map(|(name, value)| {
+        let value = String::from_utf8_lossy(value.as_bytes());
+        let value = match name {
+            _ if *name == AUTHORIZATION => authorization(&value),
+            _ if speaks_of_secrets(name.as_str()) => HIDDEN.to_owned(),
+            _ if OF_KEYS.contains(&name.as_str()) => value.into_owned(),
+            _ => address(&value),
+        };
+        (capitalised(name.as_str()), value)
+    });
+    shown.collect()
+}
+
+pub(crate) fn capitalised(name: &str) -> String {
+    let mut begins = true;
+    let letter = |letter: char| {
+        let capital = std::mem::replace(&mut begins, letter == '-');
+        if capital { letter.to_ascii_uppercase() } else { letter }
+    };
+    name.chars().map(letter).collect()
+}
+
+/// Of version 4 it can be told who signed, and which headers. Whatever else stands there is hidden.
+fn authorization(value: &str) -> String {
+    let Some((scheme @ "AWS4-HMAC-SHA256", fields)) = value.split_once(' ') else {
+        return HIDDEN.to_owned();
+    };
+    let is_open = |field: &&str| {
+        let names = ["Credential", "SignedHeaders"];
+        let is_value = |value: &str| !value.contains(['=', ' ']) && !speaks_of_secrets(value);
+        field.split_once('=').is_some_and(|(name, value)| names.contains(&name) && is_value(value))
+    };
+    let open: Vec<&str> = fields.split(',').map(str::trim).filter(is_open).collect();
+    format!("{scheme} {}, {HIDDEN}", open.join(", "))
+}
+
+/// Parameters as they were written, but for the values of those that are secret.
+pub fn query(raw: &str) -> String {
+    let pairs = raw.split('&').map(|pair| {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let is_open = match (decode(name, true), decode(value, true)) {
+            (Some(name), _) if OF_SIGN_IN.contains(&&*name) => false,
+            (Some(name), _) if OF_KEYS.contains(&&*name) => true,
+            (Some(name), Some(value)) => !speaks_of_secrets(&name) && !is_secret_link(&value),
+            _ => false,
+        };
+        if is_open { pair.to_owned() } else { format!("{name}={HIDDEN}") }
+    });
+    pairs.collect::<Vec<String>>().join("&")
+}
+
+/// A header's value, which may be a link.
+fn address(text: &str) -> String {
+    match text.split_once('?') {
+        Some((path, parameters)) => format!("{path}?{}", query(parameters)),
+        None => without_presigned_query(text),
+    }
+}
+
+/// A client that encodes a presigned URL once more turns its query into a part of the path. This hides that part.
+pub fn without_presigned_query(path: &str) -> String {
+    let lower = path.to_ascii_lowercase();
+    let start = [lower.find('?'), lower.find("%3f")].into_iter().flatten().min();
+    let is_signed = |query: &str| query.contains("signature=") || query.contains("signature%3d");
+    match start.filter(|start| is_signed(&lower[*start..])) {
+        Some(start) => format!("{}{HIDDEN}", &path[..start]),
+        None => path.to_owned(),
+    }
+}
+
+fn is_secret_link(text: &str) -> bool {
+    text.find('?').is_some_and(|parameters| speaks_of_secrets(&text[parameters..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whatever_is_called_a_secret_is_hidden() {
+        let shown = |name: &str, value: &str| {
+            let mut map = HeaderMap::new();
+            map.insert(
+                name.parse::<http::HeaderName>().expect("a name"),
+                value.parse().expect("a value"),
+            );
+            headers(&map).remove(0)
+        };
+        for (name, value) in [
+            ("authorization", "AWS AKID:c2lnbmVk"),
+            ("authorization", "Bearer c2lnbmVk"),
+            ("authorization", "c2lnbmVk"),
+            (
+                "authorization",
+                "AWS4-HMAC-SHA256 Credential=a/b/c/s3/aws4_request Signature=c2lnbmVk",
+            ),
+            (
+                "authorization",
+                "AWS4-HMAC-SHA256 Signature=c2lnbmVk,Credential=a Signature=c2lnbmVk",
+            ),
+            ("x-amz-security-token", "c2lnbmVk"),
+            ("x-amz-server-side-encryption-customer-key", "c2lnbmVk"),
+            ("x-amz-server-side-encryption-customer-key-md5", "c2lnbmVk"),
+            ("x-amz-copy-source-server-side-encryption-customer-key", "c2lnbmVk"),
+            ("cookie", "session=c2lnbmVk"),
+            ("referer", "https://a.example/bucket/key?a=b&X-Amz-Signature=c2lnbmVk"),
+            ("x-original-uri", "/bucket/key%3fX-Amz-Signature%3Dc2lnbmVk"),
+        ] {
+            let (_, told) = shown(name, value);
+            assert!(!told.contains("c2ln") && told.contains(HIDDEN), "{name}: {told}");
+        }
+        let plain = ("Content-Type".to_owned(), "text/plain".to_owned());
+        assert_eq!(shown("content-type", "text/plain"), plain);
+        let signed = "AWS4-HMAC-SHA256 Credential=AKID/20130524/us-east-1/s3/aws4_request,\
+                      SignedHeaders=host;x-amz-date,Signature=c2lnbmVk";
+        assert_eq!(
+            shown("authorization", signed).1,
+            "AWS4-HMAC-SHA256 Credential=AKID/20130524/us-east-1/s3/aws4_request, \
+             SignedHeaders=host;x-amz-date, *REDACTED*"
+        );
+    }
+
+    #[test]
+    fn parameters_are_hidden_however_their_names_are_written() {
+        for (raw, told) in [
+            ("", ""),
+            ("prefix=a%2Fb&delete", "prefix=a%2Fb&delete"),
+            (
+                "AWSAccessKeyId=A&Signature=x%3D&Expires=1",
+                "AWSAccessKeyId=A&Signature=*REDACTED*&Expires=1",
+            ),
+            ("X-Amz-Sign%61ture=x", "X-Amz-Sign%61ture=*REDACTED*"),
+            ("x-amz-SECURITY-token=x", "x-amz-SECURITY-token=*REDACTED*"),
+            (
+                "LDAPPassword=x&WebIdentityToken=y",
+                "LDAPPassword=*REDACTED*&WebIdentityToken=*REDACTED*",
+            ),
+            ("code=x&state=y&nonce=z", "code=*REDACTED*&state=*REDACTED*&nonce=*REDACTED*"),
+            ("a%zz=x", "a%zz=*REDACTED*"),
+            ("link=%2Fkey%3FX-Amz-Signature%3Dx", "link=*REDACTED*"),
+            ("prefix=tokens/", "prefix=tokens/"),
+        ] {
+            assert_eq!(query(raw), told);
+        }
+    }
+}

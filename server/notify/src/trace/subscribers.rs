@@ -1,0 +1,102 @@
+//! Who is told of the requests that a core has answered.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::Moment;
+use basalt_net::wire::message::Wanted;
+
+use super::{Service, Trace};
+use crate::ring_buffer::Ring;
+
+/// Who has not asked again for so long has left.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// What a core keeps for those who look on. They ask four times a second.
+const BYTES_MAX: usize = 4 << 20;
+
+pub struct Onlookers {
+    /// Whether there are any: all that a request looks at while there are none.
+    are_there: Cell<bool>,
+    /// Until then somebody looks on.
+    wanted_until: Cell<Moment>,
+    recent: RefCell<Ring<Seen>>,
+    audit: RefCell<Option<Audit>>,
+    /// What operators call this node.
+    node: String,
+}
+
+/// Keeps account of every request.
+pub type Audit = Rc<dyn Fn(&Trace)>;
+
+/// A request, as it is told, and what decides about who wants to see it.
+struct Seen {
+    is_of_s3: bool,
+    has_failed: bool,
+    lasted: Duration,
+    event: String,
+}
+
+impl Seen {
+    fn is(&self, wanted: &Wanted) -> bool {
+        let is_of_kind = if self.is_of_s3 { wanted.s3 } else { wanted.internal };
+        is_of_kind
+            && (self.has_failed || !wanted.only_failed)
+            && self.lasted >= Duration::from_nanos(wanted.nanos_min)
+    }
+}
+
+impl Onlookers {
+    pub fn new(node: String) -> Self {
+        Self {
+            are_there: Cell::new(false),
+            wanted_until: Cell::default(),
+            recent: RefCell::new(Ring::new(BYTES_MAX)),
+            audit: RefCell::default(),
+            node,
+        }
+    }
+
+    pub fn are_there(&self) -> bool {
+        self.are_there.get()
+    }
+
+    /// From now on requests are accounted for, or not. As with MinIO, those of monitoring never are.
+    pub fn audit(&self, audit: Option<Audit>) {
+        self.are_there.set(self.are_there.get() || audit.is_some());
+        self.audit.replace(audit);
+    }
+
+    /// A request has ended, just now.
+    pub fn see(&self, now: Moment, trace: &Trace) {
+        let audit = self.audit.borrow().clone();
+        if let Some(audit) = &audit
+            && !matches!(trace.asked.of, Service::Health | Service::Metrics)
+        {
+            audit(trace);
+        }
+        if now > self.wanted_until.get() {
+            self.are_there.set(audit.is_some());
+            self.recent.borrow_mut().clear();
+            return;
+        }
+        let event = trace.event(&self.node);
+        let seen = Seen {
+            is_of_s3: trace.asked.of == Service::S3,
+            has_failed: trace.has_failed(),
+            lasted: trace.lasted,
+            event,
+        };
+        self.recent.borrow_mut().push(now.0, seen.event.len(), seen);
+    }
+
+    /// The requests that have ended in a span of time, its end included. More will be wanted, for a while.
+    pub fn tell(&self, wanted: &Wanted, after: Moment, until: Moment) -> Vec<(Moment, String)> {
+        self.wanted_until.set(until.plus(PATIENCE));
+        self.are_there.set(true);
+        let recent = self.recent.borrow();
+        let seen = recent.after(after.0).take_while(|(at, _)| *at <= until.0);
+        let seen = seen.filter(|(_, seen)| seen.is(wanted));
+        seen.map(|(at, seen)| (Moment(at), seen.event.clone())).collect()
+    }
+}

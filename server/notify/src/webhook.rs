@@ -1,0 +1,135 @@
+//! Documents that are sent to where operators want them, one after the other: audits (`audit_webhook`), warnings and
+//! errors of the log (`logger_webhook`), and events (`notify_webhook`).
+//!
+//! Nobody waits for them: what finds no room is lost, and counted. A target with a directory has them there until
+//! they are delivered, also over a restart; then some may arrive twice. Every core has its own part of a target's
+//! queue, and sends it by itself.
+
+mod delivery;
+mod probe;
+mod queue_dir;
+mod status;
+mod target;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_transport::outbound::{Runner, Service, Transport};
+use bytes::Bytes;
+
+use delivery::Courier;
+
+pub use probe::reach;
+pub use status::is_online;
+pub use target::{Target, targets};
+
+/// How long a node that stops waits for documents that would be lost with it.
+const FAREWELL: Duration = Duration::from_secs(3);
+const FAREWELL_LOOK: Duration = Duration::from_millis(10);
+
+/// One core among those of a node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Part {
+    /// What operators call the node.
+    pub node: String,
+    pub core: u16,
+    pub cores: u16,
+}
+
+/// What was counted of one target since the process began, as Prometheus has it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Sent {
+    pub documents: u64,
+    pub delivered: u64,
+    /// Attempts that did not succeed, by document, and documents that found no room.
+    pub failures: u64,
+    /// Those that are not delivered yet.
+    pub waiting: u64,
+    /// Those that found no room.
+    pub skipped: u64,
+    /// Requests that are under way.
+    pub sending: u64,
+}
+
+impl Sent {
+    pub fn add(&mut self, other: &Self) {
+        self.documents += other.documents;
+        self.delivered += other.delivered;
+        self.failures += other.failures;
+        self.waiting += other.waiting;
+        self.skipped += other.skipped;
+        self.sending += other.sending;
+    }
+}
+
+/// The targets of one kind, as one core serves them.
+pub struct Webhooks {
+    runtime: RuntimeHandle,
+    transport: Rc<dyn Transport>,
+    errands: Runner,
+    part: Part,
+    /// By name.
+    couriers: RefCell<BTreeMap<String, Courier>>,
+}
+
+impl Webhooks {
+    pub fn new(runtime: RuntimeHandle, transport: Rc<dyn Transport>, part: Part) -> Self {
+        let errands = basalt_transport::outbound::client(&runtime, &transport, Service::Webhook);
+        Self { runtime, transport, errands, part, couriers: RefCell::default() }
+    }
+
+    /// From now on there are these. What waits for one that is still there goes to where it is now.
+    pub fn aim(&self, targets: &[Target]) {
+        let mut former = self.couriers.take();
+        let couriers = targets.iter().map(|target| {
+            let courier = match former.remove(&target.name) {
+                Some(courier) if courier.can_turn_to(target) => courier,
+                _ => Courier::new(&self.runtime, &self.errands, &self.part, target),
+            };
+            courier.turn_to(target);
+            (target.name.clone(), courier)
+        });
+        self.couriers.replace(couriers.collect());
+    }
+
+    pub fn are_there(&self) -> bool {
+        !self.couriers.borrow().is_empty()
+    }
+
+    /// Leaves a document, on one line, for each target.
+    pub fn send(&self, document: &Bytes) {
+        self.couriers.borrow().values().for_each(|courier| courier.send(document.clone()));
+    }
+
+    pub fn have(&self, target: &str) -> bool {
+        self.couriers.borrow().contains_key(target)
+    }
+
+    /// Leaves it for one target, if that is there.
+    pub fn send_to(&self, target: &str, document: Bytes) {
+        if let Some(courier) = self.couriers.borrow().get(target) {
+            courier.send(document);
+        }
+    }
+
+    pub fn sent(&self) -> BTreeMap<String, Sent> {
+        let couriers = self.couriers.borrow();
+        couriers.iter().map(|(name, courier)| (name.clone(), courier.sent())).collect()
+    }
+
+    /// Returns when nothing would be lost any more if the process ended, or after a while.
+    pub async fn settle(&self) {
+        let deadline = self.runtime.now().plus(FAREWELL);
+        let is_settled = || self.couriers.borrow().values().all(Courier::is_settled);
+        while !is_settled() && self.runtime.now() < deadline {
+            self.runtime.sleep(FAREWELL_LOOK).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,327 @@
+//! One target's documents of one core, from whoever leaves them to the answer of the endpoint: first packed, into a
+//! file where the target has a directory, then sent.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_transport::outbound::{Errand, Runner, retry_after};
+use bytes::Bytes;
+use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use futures_util::{StreamExt, stream};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Method};
+
+use super::queue_dir::{self, Kept};
+use super::status::Trouble;
+use super::target::Target;
+use super::{Part, Sent};
+
+/// Documents that are packed together at most.
+const PACK_DOCUMENTS_MAX: usize = 1000;
+/// Requests of one core to one target at a time.
+const AT_ONCE: usize = 8;
+/// No pause between two attempts is longer.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Of a file, with pauses of a minute together.
+const READS_MAX: u32 = 6;
+/// The rest of a longer response is not read.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+pub(super) struct Courier {
+    way: Rc<Way>,
+    documents: UnboundedSender<Bytes>,
+}
+
+struct Way {
+    runtime: RuntimeHandle,
+    errands: Runner,
+    part: Part,
+    target: RefCell<Target>,
+    /// Where files are, if there are any.
+    folder: Option<PathBuf>,
+    /// Nobody leaves anything any more: what cannot be sent at once is not waited with.
+    is_dismissed: Cell<bool>,
+    endpoint: Trouble,
+    directory: Trouble,
+    sent: Cell<Sent>,
+    /// Of those that wait, the ones that would be lost with this process.
+    unsettled: Cell<usize>,
+    /// Of all that wait. Those of a pack count until its last document is through.
+    bytes: Cell<usize>,
+}
+
+/// Documents that are sent before others are looked at.
+enum Pack {
+    Held(Vec<Bytes>),
+    Kept(Kept),
+}
+
+impl Pack {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Held(documents) => documents.iter().map(Bytes::len).sum(),
+            Self::Kept(kept) => kept.bytes,
+        }
+    }
+}
+
+impl Drop for Courier {
+    fn drop(&mut self) {
+        self.way.is_dismissed.set(true);
+    }
+}
+
+impl Courier {
+    pub(super) fn new(
+        runtime: &RuntimeHandle,
+        errands: &Runner,
+        part: &Part,
+        target: &Target,
+    ) -> Self {
+        let folder = |directory: &PathBuf| queue_dir::folder(directory, part, &target.name);
+        let way = Rc::new(Way {
+            runtime: runtime.clone(),
+            errands: Rc::clone(errands),
+            part: part.clone(),
+            folder: target.directory.as_ref().map(folder),
+            target: RefCell::new(target.clone()),
+            is_dismissed: Cell::new(false),
+            endpoint: Trouble::new(target.name.clone()),
+            directory: Trouble::new(format!("queue_dir of {}", target.name)),
+            sent: Cell::default(),
+            unsettled: Cell::new(0),
+            bytes: Cell::new(0),
+        });
+        let (documents, left) = unbounded();
+        let (packs, packed) = unbounded();
+        runtime.spawn(Rc::clone(&way).pack(left, packs));
+        runtime.spawn(Rc::clone(&way).send_all(packed));
+        Self { way, documents }
+    }
+
+    /// Whether what waits can go to where that target says.
+    pub(super) fn can_turn_to(&self, target: &Target) -> bool {
+        self.way.target.borrow().directory == target.directory
+    }
+
+    pub(super) fn turn_to(&self, target: &Target) {
+        self.way.target.replace(target.clone());
+    }
+
+    pub(super) fn send(&self, document: Bytes) {
+        let (way, bytes) = (&self.way, document.len());
+        let is_left = way.has_room() && self.documents.unbounded_send(document).is_ok();
+        way.bytes.update(|all| all + if is_left { bytes } else { 0 });
+        way.unsettled.set(way.unsettled.get() + usize::from(is_left));
+        way.count(|sent| {
+            sent.documents += 1;
+            sent.waiting += u64::from(is_left);
+            sent.failures += u64::from(!is_left);
+            sent.skipped += u64::from(!is_left);
+        });
+    }
+
+    pub(super) fn sent(&self) -> Sent {
+        self.way.sent.get()
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        self.way.unsettled.get() == 0
+    }
+}
+
+impl Way {
+    /// In this core's share of the queue, for one more document however long.
+    fn has_room(&self) -> bool {
+        let (target, cores) = (self.target.borrow(), usize::from(self.part.cores));
+        self.sent.get().waiting < target.queue.div_ceil(cores) as u64
+            && self.bytes.get() < target.queue_bytes().div_ceil(cores)
+    }
+
+    fn count(&self, change: impl FnOnce(&mut Sent)) {
+        let mut sent = self.sent.get();
+        change(&mut sent);
+        self.sent.set(sent);
+    }
+
+    async fn pack(
+        self: Rc<Self>,
+        documents: UnboundedReceiver<Bytes>,
+        packs: UnboundedSender<Pack>,
+    ) {
+        let mut number = self.look_for_left(&packs).await;
+        let mut documents = documents.ready_chunks(PACK_DOCUMENTS_MAX);
+        while let Some(documents) = documents.next().await {
+            let pack = match self.keep(number, &documents).await {
+                Some(kept) => {
+                    number = kept.next_number();
+                    self.unsettled.set(self.unsettled.get() - documents.len());
+                    Pack::Kept(kept)
+                }
+                None => Pack::Held(documents),
+            };
+            if packs.unbounded_send(pack).is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Has sent what an earlier process left, and gives out the number of the next file.
+    async fn look_for_left(&self, packs: &UnboundedSender<Pack>) -> u64 {
+        let Some(folder) = self.folder.clone() else { return 0 };
+        let part = self.part.clone();
+        let left = self.aside(move || queue_dir::left(&folder, &part)).await.unwrap_or_default();
+        // Files that are written from now on have greater numbers than all before.
+        let next = left.last().map_or(0, Kept::next_number).max(self.runtime.wall().0);
+        for kept in left {
+            self.count(|sent| sent.waiting += kept.documents as u64);
+            self.bytes.update(|all| all + kept.bytes);
+            // Whoever sends lives as long as this.
+            let _ = packs.unbounded_send(Pack::Kept(kept));
+        }
+        next
+    }
+
+    /// `None` where there is no directory, or it cannot be written: then they are held in memory.
+    async fn keep(&self, number: u64, documents: &[Bytes]) -> Option<Kept> {
+        let (folder, core) = (self.folder.clone()?, self.part.core);
+        let documents = documents.to_vec();
+        self.aside(move || queue_dir::keep(&folder, core, number, &documents)).await
+    }
+
+    /// Makes a call on the directory. What fails is told, and nothing waits for it.
+    async fn aside<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Option<T> {
+        match self.runtime.aside(work).await.and_then(|done| done) {
+            Ok(done) => {
+                self.directory.ends("documents are kept there again");
+                Some(done)
+            }
+            Err(error) => {
+                self.directory.begins(&format!("documents wait in memory: {error}"));
+                None
+            }
+        }
+    }
+
+    async fn send_all(self: Rc<Self>, mut packs: UnboundedReceiver<Pack>) {
+        while let Some(pack) = packs.next().await {
+            let bytes = pack.bytes();
+            match pack {
+                Pack::Held(documents) => {
+                    let count = documents.len();
+                    self.send_each(&documents).await;
+                    self.unsettled.set(self.unsettled.get() - count);
+                }
+                Pack::Kept(kept) => {
+                    let Some(documents) = self.read(&kept).await else {
+                        let lost = kept.documents as u64;
+                        self.count(|sent| {
+                            sent.waiting -= lost;
+                            sent.failures += lost;
+                        });
+                        self.bytes.update(|all| all - bytes);
+                        continue;
+                    };
+                    if !self.send_each(&documents).await {
+                        // They are there for whoever looks next.
+                        return;
+                    }
+                    self.aside(move || kept.remove()).await;
+                }
+            }
+            self.bytes.update(|all| all - bytes);
+        }
+    }
+
+    /// A lack of descriptors or of memory passes. A file that stays unreadable is left for the next start.
+    async fn read(&self, kept: &Kept) -> Option<Vec<Bytes>> {
+        for attempt in 0..READS_MAX {
+            if attempt > 0 {
+                self.runtime.sleep(Duration::from_secs(1 << attempt)).await;
+            }
+            let kept = kept.clone();
+            let read = move || match kept.read() {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                read => read.map(Some),
+            };
+            if let Some(documents) = self.aside(read).await {
+                return documents;
+            }
+        }
+        None
+    }
+
+    /// Whether all are delivered, or given up as the operator wants it.
+    async fn send_each(&self, documents: &[Bytes]) -> bool {
+        let batch = self.target.borrow().batch;
+        let requests = documents.chunks(batch).map(|documents| self.deliver(documents));
+        let outcomes = stream::iter(requests).buffer_unordered(AT_ONCE);
+        outcomes.fold(true, |all, one| std::future::ready(all && one)).await
+    }
+
+    async fn deliver(&self, documents: &[Bytes]) -> bool {
+        let count = documents.len() as u64;
+        let (mut attempt, mut pause) = (1, self.target.borrow().pause);
+        let is_done = loop {
+            let errand = errand(&self.target.borrow(), documents);
+            self.count(|sent| sent.sending += 1);
+            let answered = (self.errands)(errand).await;
+            self.count(|sent| sent.sending -= 1);
+            let (trouble, asked_pause) = match answered {
+                Ok(answer) if answer.status.is_success() => {
+                    self.endpoint.ends("documents are delivered again");
+                    self.count(|sent| sent.delivered += count);
+                    break true;
+                }
+                Ok(answer) => (
+                    format!("it answers {}", answer.status),
+                    retry_after(&answer, self.runtime.wall()),
+                ),
+                Err(unanswered) => (unanswered.reason, None),
+            };
+            self.count(|sent| sent.failures += count);
+            let place = self.target.borrow().place();
+            self.endpoint.begins(&format!("documents do not reach {place}, and wait: {trouble}"));
+            let is_given_up = self.target.borrow().attempts.is_some_and(|most| attempt >= most);
+            if is_given_up || self.is_dismissed.get() {
+                break is_given_up;
+            }
+            self.runtime.sleep(pause.max(asked_pause.unwrap_or_default().min(PAUSE_MAX))).await;
+            attempt += 1;
+            pause = (pause * 2).min(PAUSE_MAX).max(self.target.borrow().pause);
+        };
+        self.count(|sent| sent.waiting -= count);
+        is_done
+    }
+}
+
+fn errand(target: &Target, documents: &[Bytes]) -> Errand {
+    let mut headers = HeaderMap::new();
+    headers.insert(
+        USER_AGENT,
+        HeaderValue::from_static(concat!("Basalt/", env!("CARGO_PKG_VERSION"))),
+    );
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    if let Some(token) = &target.token {
+        let mut value = HeaderValue::from_str(token.reveal()).expect("it was checked");
+        value.set_sensitive(true);
+        headers.insert(AUTHORIZATION, value);
+    }
+    Errand {
+        method: Method::POST,
+        to: target.endpoint.clone(),
+        headers,
+        body: documents.join(&b'\n').into(),
+        flow: None,
+        answer_bytes_max: ANSWER_BYTES_MAX,
+        patience: target.patience,
+    }
+}

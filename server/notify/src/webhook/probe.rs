@@ -1,0 +1,50 @@
+//! Whether a target can be used just now, found out without sending it anything.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_transport::outbound::Transport;
+use futures_util::future::{Either, select};
+use http::Uri;
+
+use super::target::Target;
+use super::{Webhooks, queue_dir};
+
+/// Fails with the cause unless the endpoint takes a connection in time. For plain HTTP through a proxy, only
+/// the proxy is tried.
+pub async fn reach(
+    runtime: &impl Runtime,
+    transport: &dyn Transport,
+    endpoint: &Uri,
+    patience: Duration,
+) -> Result<(), String> {
+    match select(transport.probe(endpoint), pin!(runtime.sleep(patience))).await {
+        Either::Left((outcome, _)) => outcome.map_err(|fault| fault.reason),
+        Either::Right(_) => Err("no answer in time".to_owned()),
+    }
+}
+
+impl Webhooks {
+    /// Fails with cause and remedy where this node cannot reach the endpoint, or write into the directory.
+    pub async fn try_out(&self, target: &Target) -> Result<(), String> {
+        let Target { name, endpoint, patience, .. } = target;
+        reach(&self.runtime, &*self.transport, endpoint, *patience).await.map_err(|cause| {
+            let origin = target.origin();
+            format!("{name} does not reach {origin}: {cause}; start what listens there first")
+        })?;
+        let Some(directory) = &target.directory else { return Ok(()) };
+        let unusable = |cause: &str| {
+            let shown = directory.display();
+            format!(
+                "{name} cannot use queue_dir={shown}: {cause}; name a directory that the server may write to"
+            )
+        };
+        if !directory.is_absolute() {
+            return Err(unusable("the path is not absolute"));
+        }
+        let folder = queue_dir::folder(directory, &self.part, name);
+        let tried = self.runtime.aside(move || queue_dir::try_out(&folder)).await;
+        tried.and_then(|tried| tried).map_err(|error| unusable(&error.to_string()))
+    }
+}

@@ -1,0 +1,168 @@
+//! Where documents go, by MinIO's settings.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use basalt_config::catalog::{self, Section, subsystem};
+use basalt_config::environment::{Environment, Variable};
+use basalt_config::error::Refusal;
+use basalt_config::stored::Stored;
+use basalt_transport::outbound::{host_and_port, masked, redacted};
+use basalt_wire::duration::parse_duration;
+use basalt_wire::secret::Secret;
+use http::uri::Scheme;
+use http::{HeaderValue, Uri};
+
+const QUEUE_DOCUMENTS: usize = 100_000;
+/// Room in bytes for each document that may wait, which usual ones do not fill; and that of a short queue.
+const QUEUE_BYTES_EACH: usize = 2 << 10;
+const QUEUE_BYTES_MIN: usize = 16 << 20;
+const PAUSE: Duration = Duration::from_secs(3);
+const PATIENCE: Duration = Duration::from_secs(5);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Target {
+    /// As operators write it: `audit_webhook:primary`.
+    pub name: String,
+    pub endpoint: Uri,
+    /// Sent as it is in the header Authorization.
+    pub token: Option<Secret>,
+    /// Documents of one request.
+    pub batch: usize,
+    /// Documents that may wait, on all cores together.
+    pub queue: usize,
+    pub directory: Option<PathBuf>,
+    /// Attempts after which a document is given up.
+    pub attempts: Option<u64>,
+    /// After the first attempt that fails. It grows from one to the next.
+    pub pause: Duration,
+    /// For each attempt.
+    pub patience: Duration,
+}
+
+/// Those of a subsystem that are switched on.
+pub fn targets(name: &str, environment: &Environment) -> Result<Vec<Target>, Refusal> {
+    let subsystem = subsystem(name).expect("it is there");
+    let mut targets = Vec::new();
+    for target in Stored::default().targets(subsystem, environment) {
+        // The first release passed over the variables for events: they keep no node from starting.
+        if name == catalog::SUBSYSTEM
+            && let Err(Refusal { cause, remedy, .. }) =
+                named(name, &target, &environment.over(std::iter::empty()))
+        {
+            tracing::warn!(
+                "{name}:{target} is off, as one of its variables is wrong: {cause}; {remedy}"
+            );
+            continue;
+        }
+        targets.extend(named(name, &target, environment)?);
+    }
+    Ok(targets)
+}
+
+fn named(name: &str, target: &str, environment: &Environment) -> Result<Option<Target>, Refusal> {
+    let section = Section::of(name, target).ok_or_else(|| {
+        Refusal::usage(
+            format!("{name} cannot have the target {target:?}"),
+            "that is no name",
+            "name it by letters, digits, dots, dashes and underscores",
+        )
+    })?;
+    Target::decide(&section, environment)
+}
+
+impl Target {
+    /// What is set in a section; `None` where that is nothing, or it is off.
+    pub fn decide(
+        section: &Section<'_>,
+        environment: &Environment,
+    ) -> Result<Option<Self>, Refusal> {
+        let get = |key: &str| {
+            let setting = section.subsystem.setting(key)?;
+            environment.get(&section.variable(setting))
+        };
+        if get("enable").is_some_and(|variable| ["off", "false", "0"].contains(&variable.value)) {
+            return Ok(None);
+        }
+        let Some(endpoint) = get("endpoint") else { return Ok(None) };
+        let number =
+            |key: &str, usual: usize| match get(key) {
+                None => Ok(usual),
+                Some(variable) => variable.value.trim().parse().map_err(|_| {
+                    refuse(&variable, "it is no number", "write how many as digits: 100")
+                }),
+            };
+        let duration = |key: &str, usual: Duration| match get(key) {
+            None => Ok(usual),
+            Some(variable) => parse_duration(variable.value).ok_or_else(|| {
+                refuse(&variable, "it is no duration of a second or more", "write it as 5s")
+            }),
+        };
+        let token = get("auth_token");
+        if let Some(token) = &token
+            && HeaderValue::from_str(token.value).is_err()
+        {
+            return Err(Refusal::usage(
+                format!("{} cannot be used", token.name),
+                "it has characters that no header can have",
+                "write it as the endpoint expects it: Bearer …",
+            ));
+        }
+        let is_of_events = section.subsystem.name == catalog::SUBSYSTEM;
+        let token = token.map(|token| match is_of_events && !token.value.contains(' ') {
+            true => Secret::new(format!("Bearer {}", token.value)),
+            false => Secret::new(token.value),
+        });
+        let queue = match number("queue_limit", 0)? {
+            0 => number("queue_size", QUEUE_DOCUMENTS)?.max(1),
+            limit => limit,
+        };
+        let retries = number("max_retry", 0)? as u64;
+        Ok(Some(Self {
+            name: section.name(),
+            endpoint: address(&endpoint)?,
+            token,
+            batch: number("batch_size", 1)?.max(1),
+            queue,
+            directory: get("queue_dir").map(|directory| PathBuf::from(directory.value)),
+            attempts: (retries > 0).then_some(retries + 1),
+            pause: duration("retry_interval", PAUSE)?,
+            patience: duration("http_timeout", PATIENCE)?,
+        }))
+    }
+
+    /// Bytes that may wait, on all cores together.
+    pub(super) fn queue_bytes(&self) -> usize {
+        self.queue.saturating_mul(QUEUE_BYTES_EACH).max(QUEUE_BYTES_MIN)
+    }
+
+    /// Without what it may say beside the address: that can be a secret.
+    pub fn place(&self) -> String {
+        redacted(&self.endpoint)
+    }
+
+    /// Scheme and host.
+    pub fn origin(&self) -> String {
+        let host = host_and_port(&self.endpoint);
+        format!("{}://{host}", self.endpoint.scheme_str().unwrap_or_default())
+    }
+}
+
+fn address(variable: &Variable<'_>) -> Result<Uri, Refusal> {
+    let address = variable.value.trim().parse::<Uri>().ok().filter(|address| {
+        let is_web = [Some(&Scheme::HTTP), Some(&Scheme::HTTPS)].contains(&address.scheme());
+        is_web && address.host().is_some_and(|host| !host.is_empty())
+    });
+    address.ok_or_else(|| {
+        let variable = &Variable { name: variable.name.clone(), value: &masked(variable.value) };
+        refuse(variable, "it is no address", "write it whole: https://logs.example.com/audit")
+    })
+}
+
+fn refuse(variable: &Variable<'_>, cause: &str, remedy: &str) -> Refusal {
+    Refusal::usage(
+        format!("{}={} cannot be understood", variable.name, variable.value),
+        cause,
+        remedy,
+    )
+}

@@ -1,0 +1,287 @@
+//! The S3 API of one core: authenticates a request, authorises it and calls the handler of its operation.
+
+use std::net::IpAddr;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::rc::Rc;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use http::header::{CONNECTION, CONTENT_SECURITY_POLICY, DATE, EXPECT, HOST, HeaderName, SERVER};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, Version};
+use http_body::Body;
+
+use crate::auth::{self, Admitted, Arrival, Authorized, Authorizer, Head, Needs};
+use crate::bucket::replication::config::ReplicationConfig;
+use crate::bucket::{BucketApi, list_objects};
+use crate::error::Failure;
+use crate::events::{Notifier, Occasion, Signed};
+use crate::limits::throttle::RequestLimit;
+use crate::limits::timeouts::Watch;
+use crate::object::{ObjectApi, replica};
+use crate::protocol::body::document;
+use crate::protocol::incoming::Incoming;
+use crate::protocol::operation::{FORM, Operation};
+use crate::protocol::request::Request;
+use crate::protocol::response::{self, Answer};
+use crate::protocol::target::Target;
+
+pub struct S3Api {
+    pub auth: Rc<Authorizer>,
+    pub limit: Rc<RequestLimit>,
+    pub events: Rc<Notifier>,
+    pub replication: Rc<ReplicationConfig>,
+    pub buckets: Rc<BucketApi>,
+    pub objects: ObjectApi,
+}
+
+impl S3Api {
+    /// Serves one S3 request. `body_sha256` is the hash of its body, if the signature covers it without stating it.
+    pub fn serve<'a>(
+        &'a self,
+        head: (&'a Method, Target, HeaderMap),
+        body_sha256: Option<&'a str>,
+        arrival: (u64, Arrival),
+        body: &'a mut Incoming<'_>,
+        watch: &'a Watch,
+    ) -> LocalBoxFuture<'a, Result<Answer, Failure>> {
+        // Boxed, so that the handlers are compiled in this crate and not in the caller's.
+        Box::pin(self.authorize_and_perform(head, body_sha256, arrival, body, watch))
+    }
+
+    async fn authorize_and_perform(
+        &self,
+        (method, target, headers): (&Method, Target, HeaderMap),
+        body_sha256: Option<&str>,
+        (id, arrival): (u64, Arrival),
+        body: &mut Incoming<'_>,
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
+        let mut head = Head {
+            method: method.as_str(),
+            target: &target,
+            headers: &headers,
+            body_sha256,
+            claimant: None,
+        };
+        if auth::is_form(&head) {
+            body.flight.asks(FORM, target.bucket.as_deref());
+            return self.objects.post_object(target, &headers, (id, arrival), body, watch).await;
+        }
+        let claimant = self.auth.claimant(&head).await?;
+        head.claimant = claimant.as_ref();
+        let mut authenticated = self.auth.gate.authenticate(&head, arrival.now_ms)?;
+        let is_anonymous = authenticated.is_anonymous();
+        if !is_anonymous {
+            watch.authenticated(authenticated.user().unwrap_or(self.auth.identities.root()));
+        }
+        if let Some(traced) = body.flight.traced() {
+            traced.is_signed_by(self.auth.signer(head.access_key(), &authenticated));
+        }
+        let hoisted = std::mem::take(&mut authenticated.hoisted);
+        let listener = Signed::of(&head, arrival);
+        let mut request = Request::new(method, target, headers, hoisted)?;
+        request.is_anonymous = is_anonymous;
+        body.flight.asks(request.operation.name(), request.target.bucket.as_deref());
+        self.limit.throttle(body.flight, is_anonymous && !body.ended)?;
+        let needs = Needs::of(&request)?;
+        let mut occasion = Occasion::new(id, authenticated.identity(), arrival.peer);
+        let mut admitted = self.auth.admit(authenticated, &request, arrival).await?;
+        if matches!(
+            request.operation,
+            Operation::PutPart | Operation::CopyPart | Operation::CompleteUpload
+        ) {
+            Box::pin(self.auth.judge_by_upload(&mut admitted.asker, &request, arrival.now_ms))
+                .await?;
+        }
+        if self.events.needs_rules(&request) {
+            self.events.learn_rules(&mut occasion, request.bucket()).await?;
+        }
+        request.occasion = occasion;
+        let Needs::Known(needs) = needs else {
+            return self.decide_and_perform(&request, admitted, body, watch).await;
+        };
+        let authorized = self.auth.authorize(admitted, &needs).await?;
+        if let (Operation::Listen, Some(signed)) = (request.operation, listener) {
+            body.flight.gives_up_ticket();
+            return Box::pin(self.events.listen((request, signed, needs), authorized)).await;
+        }
+        if matches!(
+            request.operation,
+            Operation::PutObject | Operation::CopyObject | Operation::CreateUpload
+        ) {
+            self.auth.check_acl(request.bucket(), &request.headers).await?;
+        }
+        watch.reserve(list_objects::memory_bytes(&request)).await?;
+        let asker = authorized.asker();
+        let outcome = self.perform(&request, authorized, body, watch).await;
+        auth::hide_absence(&asker, &needs, outcome)
+    }
+
+    /// Of those operations that are decided about by what their bodies, or the store, hold.
+    async fn decide_and_perform(
+        &self,
+        request: &Request,
+        admitted: Admitted,
+        body: &mut Incoming<'_>,
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
+        match request.operation {
+            Operation::ListBuckets => self.buckets.list_buckets(request, admitted).await,
+            Operation::CreateBucket => {
+                self.buckets.create_bucket(request, admitted, body, watch).await
+            }
+            Operation::DeleteObjects => {
+                self.objects.delete_objects(request, admitted, body, watch).await
+            }
+            Operation::PutObjectTags => {
+                self.objects.put_object_tags(request, admitted, body, watch).await
+            }
+            Operation::PutTarball => self.objects.put_tarball(request, admitted, body, watch).await,
+            Operation::PutRetention | Operation::PutLegalHold => {
+                admitted.asker.check_hope()?;
+                let document = document(request, admitted.payload, body, watch).await?;
+                Box::pin(self.objects.put_protection(request, admitted.asker, &document)).await
+            }
+            other => unreachable!("{other:?} is decided about by its head"),
+        }
+    }
+
+    async fn perform<B: Body<Data = Bytes> + Unpin>(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+        body: &mut B,
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
+        let is_received = replica::is_replication(&request.headers);
+        if is_received && authorized.asker().is_site() {
+            Box::pin(self.replication.require_rules_for_sites(request.bucket())).await?;
+        }
+        match request.operation {
+            Operation::PutObject if is_received => {
+                Box::pin(self.objects.receive_version(request, authorized, body, watch)).await
+            }
+            Operation::CopyObject if is_received => {
+                Box::pin(self.objects.receive_amendment(request)).await
+            }
+            Operation::DeleteObject if is_received => {
+                Box::pin(self.objects.receive_deletion(request)).await
+            }
+            Operation::HeadBucket => self.buckets.head_bucket(request, authorized).await,
+            Operation::DeleteBucket => self.buckets.delete_bucket(request, authorized).await,
+            Operation::GetBucketLocation => self.buckets.bucket_location(request, authorized).await,
+            Operation::ListObjects => self.buckets.list_objects(request, authorized).await,
+            Operation::ListObjectsV2 => self.buckets.list_objects_v2(request, authorized).await,
+            Operation::ListObjectVersions => {
+                self.buckets.list_object_versions(request, authorized).await
+            }
+            Operation::GetObject => self.objects.get_object(request, authorized).await,
+            Operation::HeadObject => self.objects.head_object(request, authorized).await,
+            Operation::GetObjectAttributes => {
+                self.objects.object_attributes(request, authorized).await
+            }
+            Operation::PutObject => self.objects.put_object(request, authorized, body, watch).await,
+            Operation::CopyObject => self.objects.copy_object(request, authorized).await,
+            Operation::DeleteObject => self.objects.delete_object(request, authorized).await,
+            Operation::CreateUpload => self.objects.create_upload(request, authorized).await,
+            Operation::PutPart => self.objects.put_part(request, authorized, body, watch).await,
+            Operation::CopyPart => self.objects.copy_part(request, authorized).await,
+            Operation::CompleteUpload => {
+                self.objects.complete_upload(request, authorized, body, watch).await
+            }
+            Operation::AbortUpload => self.objects.abort_upload(request, authorized).await,
+            Operation::ListUploads => self.buckets.list_uploads(request, authorized).await,
+            Operation::ListParts => self.buckets.list_parts(request, authorized).await,
+            Operation::GetObjectTags => self.objects.get_object_tags(request, authorized).await,
+            Operation::DeleteObjectTags => {
+                self.objects.delete_object_tags(request, authorized).await
+            }
+            Operation::GetBucketTags => self.buckets.get_bucket_tags(request, authorized).await,
+            Operation::PutBucketTags => {
+                self.buckets.put_bucket_tags(request, authorized, body, watch).await
+            }
+            Operation::DeleteBucketTags => {
+                self.buckets.delete_bucket_tags(request, authorized).await
+            }
+            Operation::GetBucketVersioning => {
+                self.buckets.get_bucket_versioning(request, authorized).await
+            }
+            Operation::PutBucketVersioning => {
+                self.buckets.put_bucket_versioning(request, authorized, body, watch).await
+            }
+            Operation::GetLifecycle => self.buckets.get_lifecycle(request, authorized).await,
+            Operation::PutLifecycle => {
+                let document = document(request, authorized, body, watch).await?;
+                Box::pin(self.buckets.put_lifecycle(request, &document)).await
+            }
+            Operation::DeleteLifecycle => self.buckets.delete_lifecycle(request, authorized).await,
+            Operation::GetReplication => Box::pin(self.buckets.get_replication(request)).await,
+            Operation::PutReplication => {
+                let document = document(request, authorized, body, watch).await?;
+                Box::pin(self.buckets.put_replication(request, &document)).await
+            }
+            Operation::DeleteReplication => {
+                Box::pin(self.buckets.delete_replication(request)).await
+            }
+            Operation::GetEncryption => self.buckets.get_encryption(request, authorized).await,
+            Operation::PutEncryption => {
+                let document = document(request, authorized, body, watch).await?;
+                self.buckets.set_encryption(request.bucket(), &document).await?;
+                Ok(response::empty(StatusCode::OK))
+            }
+            Operation::DeleteEncryption => {
+                self.buckets.delete_encryption(request, authorized).await
+            }
+            Operation::GetLock => self.buckets.get_lock(request, authorized).await,
+            Operation::PutLock => {
+                self.buckets
+                    .put_lock(request, &document(request, authorized, body, watch).await?)
+                    .await
+            }
+            Operation::GetRetention | Operation::GetLegalHold => {
+                self.objects.get_protection(request, authorized).await
+            }
+            Operation::GetBucketPolicy => self.buckets.get_bucket_policy(request, authorized).await,
+            Operation::PutBucketPolicy => {
+                self.buckets.put_bucket_policy(request, authorized, body, watch).await
+            }
+            Operation::DeleteBucketPolicy => {
+                self.buckets.delete_bucket_policy(request, authorized).await
+            }
+            Operation::GetBucketPolicyStatus => {
+                self.buckets.bucket_policy_status(request, authorized).await
+            }
+            Operation::GetConfiguration(which) => {
+                self.buckets.get_configuration(request, authorized, which).await
+            }
+            Operation::PutConfiguration(which) => {
+                self.buckets.put_configuration(request, authorized, which, body, watch).await
+            }
+            Operation::DeleteConfiguration(which) => {
+                self.buckets.delete_configuration(request, authorized, which).await
+            }
+            Operation::PutAcl => self.buckets.put_acl(request, authorized, body, watch).await,
+            Operation::Listen => unreachable!("a listener keeps its request"),
+            Operation::GetNotification => self.events.get_notification(request, authorized).await,
+            Operation::PutNotification => {
+                self.events.put_notification(request, authorized, body, watch).await
+            }
+            Operation::DeleteUnset(_) => self.buckets.delete_unset(request, authorized).await,
+            Operation::Unset(unset) => self.buckets.unset(request, authorized, unset).await,
+            Operation::ListBuckets
+            | Operation::CreateBucket
+            | Operation::DeleteObjects
+            | Operation::PutObjectTags
+            | Operation::PutRetention
+            | Operation::PutLegalHold
+            | Operation::PutTarball => {
+                unreachable!("{:?} is decided about by its content", request.operation)
+            }
+        }
+    }
+}

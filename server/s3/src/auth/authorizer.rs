@@ -1,0 +1,44 @@
+//! The state that authentication and authorisation need on one core.
+
+use std::rc::Rc;
+
+use basalt_iam::identity::Identities;
+use basalt_notify::trace::Signer;
+use basalt_store::Store;
+use basalt_wire::trusted_proxies::TrustedProxies;
+
+use super::decision::Policies;
+use super::{Authenticated, Gate};
+
+pub struct Authorizer {
+    pub gate: Gate,
+    pub identities: Identities,
+    pub trusted_proxies: TrustedProxies,
+    pub store: Store,
+    pub policies: Policies,
+    pub scheme: &'static str,
+}
+
+impl Authorizer {
+    pub fn new(
+        store: Store,
+        identities: Identities,
+        gate: Gate,
+        scheme: &'static str,
+        trusted_proxies: TrustedProxies,
+    ) -> Self {
+        Self { gate, identities, trusted_proxies, store, policies: Policies::default(), scheme }
+    }
+
+    /// `None` if clients may sign for any region.
+    pub fn region(&self) -> Option<Rc<str>> {
+        self.gate.region()
+    }
+
+    /// Identifies the signer of an authenticated request by the access key that it named.
+    pub fn signer(&self, access_key: Option<&str>, by: &Authenticated) -> Option<Signer> {
+        let user = by.user().unwrap_or_else(|| self.identities.root());
+        let access_key = access_key.filter(|_| !by.is_anonymous())?.to_owned();
+        Some(Signer { access_key, user: user.to_owned() })
+    }
+}

@@ -1,0 +1,244 @@
+//! Collects the values of policy condition keys from the connection, the clock, the signature and
+//! the request fields that the operation reads. A header or parameter never becomes a condition key
+//! merely through its name.
+
+use std::net::IpAddr;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::policy::{Caller, Fact, Facts, Key, Name};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::{Condition, DAY_MS, Tags};
+use http::HeaderMap;
+use http::request::Parts;
+
+use super::authorizer::Authorizer;
+use super::{Authenticated, Identity, Proof, parse_decimal};
+use crate::error::{Code, Failure};
+use crate::object::lock::document::{Asked, hold_name, mode_name};
+use crate::object::tagging;
+use crate::protocol::attributes;
+use crate::protocol::operation::Operation;
+use crate::protocol::request::Request;
+
+/// Where and when a request came.
+#[derive(Clone, Copy)]
+pub struct Arrival {
+    /// The other end of the connection, or the client that a trusted proxy reports.
+    pub peer: IpAddr,
+    pub is_secure: bool,
+    pub now_ms: u64,
+}
+
+impl Authorizer {
+    /// A request that the console relays carries the [`Arrival`] of the browser's request.
+    pub fn arrival(&self, head: &Parts, peer: IpAddr) -> Arrival {
+        let (proxies, now_ms) = (&self.trusted_proxies, self.store.runtime().wall().0);
+        if let Some(relayed) = head.extensions.get::<Arrival>() {
+            return Arrival { now_ms, ..*relayed };
+        }
+        let is_secure = proxies.is_secure(peer, &head.headers);
+        let is_secure = is_secure.unwrap_or(self.scheme == "https");
+        Arrival { peer: proxies.client(peer, &head.headers), is_secure, now_ms }
+    }
+}
+
+/// Keys whose values are headers of the request.
+const HEADERS: [(Name, &str); 14] = [
+    (Name::Acl, "x-amz-acl"),
+    (Name::ContentSha256, "x-amz-content-sha256"),
+    (Name::Encryption, "x-amz-server-side-encryption"),
+    (Name::EncryptionCustomerAlgorithm, "x-amz-server-side-encryption-customer-algorithm"),
+    (Name::EncryptionKeyId, "x-amz-server-side-encryption-aws-kms-key-id"),
+    (Name::GrantFullControl, "x-amz-grant-full-control"),
+    (Name::GrantRead, "x-amz-grant-read"),
+    (Name::GrantReadAcp, "x-amz-grant-read-acp"),
+    (Name::GrantWrite, "x-amz-grant-write"),
+    (Name::GrantWriteAcp, "x-amz-grant-write-acp"),
+    (Name::MetadataDirective, "x-amz-metadata-directive"),
+    (Name::Referer, "referer"),
+    (Name::StorageClass, "x-amz-storage-class"),
+    (Name::UserAgent, "user-agent"),
+];
+
+impl Arrival {
+    /// The condition values that are known before the request itself is examined.
+    pub(super) fn facts(self, caller: &Caller) -> Facts {
+        let mut facts = Facts::default();
+        let now = seconds(self.now_ms);
+        facts.set(Key::Named(Name::CurrentTime), Fact::Moment(now));
+        facts.set(Key::Named(Name::EpochTime), Fact::Moment(now));
+        facts.set(Key::Named(Name::SecureTransport), Fact::Flag(self.is_secure));
+        facts.set(Key::Named(Name::SourceIp), Fact::Address(self.peer.to_canonical()));
+        match caller {
+            Caller::Anonymous => facts.set_text(Name::PrincipalType, "Anonymous"),
+            Caller::User(name) => {
+                facts.set_text(Name::PrincipalType, "User");
+                facts.set(Key::TypeOfCredentials, Fact::Text("User".to_owned()));
+                facts.set_text(Name::PrincipalArn, caller.arn().expect("a user has one"));
+                facts.set_text(Name::UserName, name.as_str());
+                facts.set_text(Name::UserId, name.as_str());
+            }
+        }
+        facts
+    }
+}
+
+impl Authenticated {
+    pub(super) fn caller(&self) -> Caller {
+        match &self.identity {
+            // Never asked about; were it, it would be nobody.
+            Identity::Root | Identity::Anonymous => Caller::Anonymous,
+            Identity::User(user) => Caller::User(user.name.clone()),
+        }
+    }
+
+    /// As [`Arrival::facts`], with what the signature says.
+    pub(super) fn facts(&self, arrival: Arrival) -> Facts {
+        let mut facts = arrival.facts(&self.caller());
+        if let Identity::User(subject) = &self.identity {
+            facts.extend(&subject.facts);
+        }
+        let (auth_type, algorithm) = match self.proof {
+            Proof::Nothing => return facts,
+            Proof::Header { algorithm } => ("REST-HEADER", algorithm),
+            Proof::Form { algorithm } => ("POST", algorithm),
+            Proof::Query { algorithm, signed_at_ms } => {
+                let age = signed_at_ms.map(|since| arrival.now_ms.saturating_sub(since));
+                // Who allows young links only, or denies old ones, gets no link whose age is not known.
+                let age = age.and_then(|age| i64::try_from(age).ok()).unwrap_or(i64::MAX);
+                facts.set(Key::Named(Name::SignatureAge), Fact::Number(age));
+                ("REST-QUERY-STRING", algorithm)
+            }
+        };
+        facts.set_text(Name::AuthType, auth_type);
+        facts.set_text(Name::SignatureVersion, algorithm);
+        facts
+    }
+}
+
+fn seconds(ms: u64) -> i64 {
+    i64::try_from(ms / 1000).unwrap_or(i64::MAX)
+}
+
+/// Adds the condition values that come from the request.
+pub(super) fn add_request(
+    facts: &mut Facts,
+    request: &Request,
+    now_ms: u64,
+) -> Result<(), Failure> {
+    use Operation as O;
+    add_headers(facts, &request.headers)?;
+    let is_listing = matches!(
+        request.operation,
+        O::ListObjects | O::ListObjectsV2 | O::ListObjectVersions | O::ListUploads
+    );
+    if is_listing {
+        let mut add = |name: Name, parameter: &str| {
+            if let Some(value) = request.parameter(parameter) {
+                facts.set_text(name, value);
+            }
+        };
+        add(Name::Prefix, "prefix");
+        add(Name::Delimiter, "delimiter");
+        if let Some(value) = request.target.query.filled("max-keys") {
+            // The listing refuses what is no number.
+            let keys = parse_decimal(value).and_then(|keys| i64::try_from(keys).ok());
+            let keys = keys.ok_or_else(|| {
+                Failure::new(Code::InvalidArgument, "max-keys must be a whole number.")
+            })?;
+            facts.set(Key::Named(Name::MaxKeys), Fact::Number(keys));
+        }
+    }
+    if let Some(origin) = &request.origin {
+        let key = String::from_utf8_lossy(origin.key());
+        facts.set_text(Name::CopySource, format!("{}/{key}", origin.bucket()));
+    }
+    if matches!(request.operation, O::PutObject | O::PutTarball | O::CreateUpload | O::CopyObject) {
+        add_protection(facts, Asked::of(&request.headers)?, now_ms);
+    }
+    match request.operation {
+        O::PutObject | O::PutTarball | O::CopyObject | O::CompleteUpload => {
+            add_creation(facts, true)
+        }
+        O::CreateUpload | O::PutPart | O::CopyPart => add_creation(facts, false),
+        _ => {}
+    }
+    add_condition(facts, request);
+    let sets_tags = match request.operation {
+        O::PutObject | O::PutTarball | O::CreateUpload => true,
+        O::CopyObject => tagging::are_replaced(&request.headers)?,
+        _ => false,
+    };
+    if sets_tags {
+        add_tags(facts, &tagging::of_headers(&request.headers)?);
+    }
+    Ok(())
+}
+
+/// Whether a write makes an object, or only prepares one.
+pub(super) fn add_creation(facts: &mut Facts, creates: bool) {
+    facts.set(Key::Named(Name::ObjectCreation), Fact::Flag(creates));
+}
+
+/// Sets a key only for a condition that the operation enforces. `If-None-Match` with an ETag does not prevent an
+/// overwrite, so it sets none. The operation itself refuses a condition that is not valid.
+fn add_condition(facts: &mut Facts, request: &Request) {
+    let condition = match request.operation {
+        Operation::PutObject | Operation::CopyObject | Operation::CompleteUpload => {
+            attributes::write_condition(&request.headers)
+        }
+        Operation::DeleteObject if request.headers.contains_key("if-match") => {
+            attributes::delete_condition(&request.headers)
+        }
+        _ => return,
+    };
+    match condition {
+        Ok(Condition::Absent) => facts.set_text(Name::IfNoneMatch, "*"),
+        Ok(Condition::Present) => facts.set_text(Name::IfMatch, "*"),
+        Ok(Condition::Matches(etag)) => facts.set_text(Name::IfMatch, etag),
+        _ => {}
+    }
+}
+
+/// Adds condition values from headers. Repeated headers are rejected, because other code might read
+/// the other value.
+pub(super) fn add_headers(facts: &mut Facts, headers: &HeaderMap) -> Result<(), Failure> {
+    for (name, header) in HEADERS {
+        let mut values = headers.get_all(header).iter();
+        let Some(value) = values.next() else { continue };
+        if values.next().is_some() {
+            let text = format!("The header {header} occurs more than once.");
+            return Err(Failure::new(Code::InvalidArgument, text));
+        }
+        facts.set_text(name, String::from_utf8_lossy(value.as_bytes()));
+    }
+    Ok(())
+}
+
+pub(super) fn add_tags(facts: &mut Facts, tags: &Tags) {
+    for (key, value) in tags {
+        facts.set(Key::RequestObjectTag(key.clone()), Fact::Text(value.clone()));
+    }
+    let keys: Vec<String> = tags.iter().map(|(key, _)| key.clone()).collect();
+    if !keys.is_empty() {
+        facts.set(Key::Named(Name::RequestObjectTagKeys), Fact::Texts(keys));
+    }
+}
+
+pub(super) fn add_protection(facts: &mut Facts, asked: Asked, now_ms: u64) {
+    if let Some(retention) = asked.retention {
+        let days = retention.until_ms.saturating_sub(now_ms).div_ceil(DAY_MS);
+        facts.set_text(Name::LockMode, mode_name(retention.mode));
+        facts.set(Key::Named(Name::LockUntil), Fact::Moment(seconds(retention.until_ms)));
+        facts.set(Key::Named(Name::LockDaysLeft), Fact::Number(days.cast_signed()));
+    }
+    if let Some(is_held) = asked.is_held {
+        facts.set_text(Name::LockLegalHold, hold_name(is_held));
+    }
+}
+
+pub(super) fn add_existing_tags(facts: &mut Facts, tags: &Tags) {
+    for (key, value) in tags {
+        facts.set(Key::ExistingObjectTag(key.clone()), Fact::Text(value.clone()));
+    }
+}

@@ -1,0 +1,547 @@
+//! Evaluates policies for the permissions that a request requires, and creates an [`Authorized`] if
+//! all are granted.
+//!
+//! Policies are read for every request that is not root's. A policy that cannot be read fails the
+//! request. A policy that cannot be parsed denies it.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::Rights;
+use basalt_iam::policy::{
+    Action, Caller, Fact, Facts, Home, Key, Name, Policy, Question, Resource, Verdict, decide_part,
+};
+use basalt_iam::providers::Guest;
+use basalt_net::mailbox::Mailbox;
+use basalt_store::{Error, Tags};
+use bytes::Bytes;
+use http::HeaderMap;
+
+use super::authorizer::Authorizer;
+use super::conditions::{self, Arrival};
+use super::payload::Payload;
+use super::permissions::{GET, Need};
+use super::{Authenticated, Identity, denied};
+use crate::bucket::policy::POLICY;
+use crate::bucket::versioning::parse_name;
+use crate::error::{Code, Failure};
+use crate::object::lock::document::Asked;
+use crate::protocol::operation::Operation;
+use crate::protocol::request::{Request, check_key};
+
+/// The caller, with the policies that apply in the buckets that the request names.
+pub struct Asker {
+    identity: Identity,
+    caller: Caller,
+    facts: Facts,
+    /// Of each bucket that the request names; `None` where it has none.
+    policies: BTreeMap<String, Option<Rc<Policy>>>,
+}
+
+/// The caller's access to a bucket, as consoles show it.
+#[derive(Clone, Copy, Default)]
+pub struct Access {
+    /// List or locate it.
+    pub reads: bool,
+    pub writes: bool,
+}
+
+/// An authenticated request with its policies loaded. It is not authorized yet.
+pub struct Admitted {
+    pub(crate) asker: Asker,
+    pub(crate) payload: Payload,
+}
+
+/// Proof that a request may do what it asks for.
+pub struct Authorized {
+    asker: Rc<Asker>,
+    payload: Payload,
+    /// The tags of the objects that the decision went by.
+    seen: Vec<(Need, Tags)>,
+}
+
+impl From<Authorized> for Payload {
+    fn from(authorized: Authorized) -> Self {
+        authorized.payload
+    }
+}
+
+impl Authorized {
+    pub(crate) fn asker(&self) -> Rc<Asker> {
+        Rc::clone(&self.asker)
+    }
+
+    /// Fails if the object to be served has different tags from those used for authorization, which
+    /// means that it changed in between.
+    pub(crate) fn check_tags(
+        &self,
+        bucket: &str,
+        key: &[u8],
+        version: Option<&str>,
+        tags: &Tags,
+    ) -> Result<(), Failure> {
+        let is_other = |(need, seen): &(Need, Tags)| {
+            let is_this = need
+                .object()
+                .is_some_and(|(there, name)| there == bucket && name.as_bytes() == key);
+            is_this && need.version.as_deref() == version && seen != tags
+        };
+        if self.seen.iter().any(is_other) {
+            let text = "The object changed while the request was being authorized; try again.";
+            return Err(Failure::new(Code::SlowDown, text));
+        }
+        Ok(())
+    }
+}
+
+impl Asker {
+    pub fn is_root(&self) -> bool {
+        matches!(self.identity, Identity::Root)
+    }
+
+    /// The user name, or `None` for root and anonymous callers.
+    pub fn user(&self) -> Option<&str> {
+        match &self.caller {
+            Caller::User(name) => Some(name),
+            Caller::Anonymous => None,
+        }
+    }
+
+    pub(crate) fn is_site(&self) -> bool {
+        matches!(&self.identity, Identity::User(subject) if subject.is_site())
+    }
+
+    pub(crate) fn is_anonymous(&self) -> bool {
+        matches!(self.identity, Identity::Anonymous)
+    }
+
+    pub(super) fn facts(&self) -> &Facts {
+        &self.facts
+    }
+
+    /// The same caller with different condition values.
+    pub(super) fn with_facts(&self, facts: Facts) -> Self {
+        let (identity, caller) = (self.identity.clone(), self.caller.clone());
+        Self { identity, caller, facts, policies: self.policies.clone() }
+    }
+
+    /// Adds condition values for tags from the request body.
+    pub(crate) fn add_tags(&mut self, tags: &Tags) {
+        conditions::add_tags(&mut self.facts, tags);
+    }
+
+    pub(crate) fn add_protection(&mut self, asked: Asked, now_ms: u64) {
+        conditions::add_protection(&mut self.facts, asked, now_ms);
+    }
+
+    pub(crate) fn set_location(&mut self, location: &str) {
+        self.facts.set_text(Name::LocationConstraint, location);
+    }
+
+    /// Fails if no policy exists that could allow the request, so that its body is never read.
+    pub(crate) fn check_hope(&self) -> Result<(), Failure> {
+        let mut of_buckets = self.policies.values().flatten();
+        let has_policy = !self.own().is_empty()
+            || of_buckets.any(|policy| policy.allows_anything_to(&self.caller));
+        if self.has_all_rights() || has_policy {
+            return Ok(());
+        }
+        Err(self.refusal("Access denied: no policy allows it.".to_owned()))
+    }
+
+    /// Builds AccessDenied. The message is S3's standard text for anonymous callers, and `why` for
+    /// users.
+    pub(crate) fn refusal(&self, why: String) -> Failure {
+        match self.is_anonymous() {
+            true => Failure::told(Code::AccessDenied, "Access Denied.", why),
+            false => denied(why),
+        }
+    }
+
+    fn own(&self) -> &[Rc<Policy>] {
+        match &self.identity {
+            Identity::Root | Identity::Anonymous => &[],
+            Identity::User(subject) => match &subject.rights {
+                Rights::All => &[],
+                Rights::Of(policies) => policies,
+            },
+        }
+    }
+
+    /// The caller, if it is a federated user.
+    pub fn guest(&self) -> Option<&Guest> {
+        match &self.identity {
+            Identity::Root | Identity::Anonymous => None,
+            Identity::User(subject) => subject.guest.as_deref(),
+        }
+    }
+
+    /// The session policy, which must also allow each action.
+    pub(super) fn bounds(&self) -> Option<&Policy> {
+        match &self.identity {
+            Identity::Root | Identity::Anonymous => None,
+            Identity::User(subject) => subject.bounds.as_deref(),
+        }
+    }
+
+    /// Whether only the session policy restricts the caller.
+    pub(super) fn has_all_rights(&self) -> bool {
+        match &self.identity {
+            Identity::Root => true,
+            Identity::Anonymous => false,
+            Identity::User(subject) => matches!(subject.rights, Rights::All),
+        }
+    }
+
+    fn decide(&self, question: &Question<'_>, bucket: Option<&str>) -> bool {
+        self.verdict(question, bucket, None) == Verdict::Allowed
+    }
+
+    fn verdict(
+        &self,
+        question: &Question<'_>,
+        bucket: Option<&str>,
+        whole: Option<Action>,
+    ) -> Verdict {
+        let own = match self.has_all_rights() {
+            true => Verdict::Allowed,
+            false => decide_part(self.policies(bucket), question, whole),
+        };
+        match self.bounds() {
+            Some(bounds) if decide_part([bounds], question, whole) != Verdict::Allowed => {
+                Verdict::Denied
+            }
+            _ => own,
+        }
+    }
+
+    /// Evaluates an action on the deployment or a part of it, with additional condition values.
+    pub(super) fn about_deployment(
+        &self,
+        action: Action,
+        resource: Resource<'_>,
+        more: &[(Name, Fact)],
+    ) -> Verdict {
+        let mut facts = Cow::Borrowed(&self.facts);
+        for (name, fact) in more {
+            facts.to_mut().set(Key::Named(*name), fact.clone());
+        }
+        let question = Question { caller: &self.caller, action, resource, facts: &facts };
+        self.verdict(&question, None, None)
+    }
+
+    /// The policies that have a say in a bucket.
+    fn policies<'a>(&'a self, bucket: Option<&str>) -> impl Iterator<Item = &'a Policy> {
+        let of_bucket = bucket.and_then(|bucket| self.policies.get(bucket));
+        self.own().iter().map(Rc::as_ref).chain(of_bucket.and_then(Option::as_deref))
+    }
+
+    fn uses_existing_tags(&self, need: &Need) -> bool {
+        let mut policies = self.policies(need.bucket()).chain(self.bounds());
+        !self.is_root() && policies.any(Policy::uses_existing_tags)
+    }
+
+    /// The one decision about what somebody may do.
+    fn judge(&self, need: &Need, tags: Option<&Tags>) -> Result<(), Failure> {
+        match self.identity {
+            Identity::Root => return Ok(()),
+            Identity::User(_) | Identity::Anonymous => {}
+        }
+        let mut facts = Cow::Borrowed(&self.facts);
+        if let Some(version) = &need.version {
+            facts.to_mut().set_text(Name::VersionId, version.as_str());
+        }
+        if let Some(tags) = tags {
+            conditions::add_existing_tags(facts.to_mut(), tags);
+        }
+        let question = Question {
+            caller: &self.caller,
+            action: need.action,
+            resource: need.resource(),
+            facts: &facts,
+        };
+        match self.verdict(&question, need.bucket(), need.whole) == Verdict::Allowed {
+            true => Ok(()),
+            false => {
+                let why = format!("Access denied: {} is not allowed here.", need.action);
+                Err(self.refusal(why))
+            }
+        }
+    }
+
+    /// Whether a listing would tell of this key.
+    fn may_list(&self, bucket: &str, key: &str) -> bool {
+        let mut facts = self.facts.clone();
+        facts.set_text(Name::Prefix, key);
+        self.may_list_with(bucket, &facts)
+    }
+
+    /// Whether it may list the topmost folders, as policies for home folders allow it.
+    fn may_list_top(&self, bucket: &str) -> bool {
+        let mut facts = self.facts.clone();
+        facts.set_text(Name::Prefix, "");
+        facts.set_text(Name::Delimiter, "/");
+        self.may_list_with(bucket, &facts)
+    }
+
+    fn may_list_with(&self, bucket: &str, facts: &Facts) -> bool {
+        let question = Question {
+            caller: &self.caller,
+            action: Action::ListBucket,
+            resource: Resource::Bucket(bucket),
+            facts,
+        };
+        self.decide(&question, Some(bucket))
+    }
+}
+
+impl Authorizer {
+    /// Loads the policies that apply to the caller.
+    pub(crate) async fn admit(
+        &self,
+        authenticated: Authenticated,
+        request: &Request,
+        arrival: Arrival,
+    ) -> Result<Admitted, Failure> {
+        let mut asker = asker(&authenticated, arrival);
+        if asker.is_anonymous() {
+            refuse_overrides(request)?;
+        }
+        if !asker.is_root() {
+            conditions::add_request(&mut asker.facts, request, arrival.now_ms)?;
+            // A bucket that is to be created has no say in it.
+            let named = request.target.bucket.as_deref();
+            let named = named.filter(|_| request.operation != Operation::CreateBucket);
+            let origin = request.origin.as_ref().map(|origin| origin.bucket());
+            for bucket in named.into_iter().chain(origin) {
+                self.add_policy_if_any(&mut asker, bucket).await?;
+            }
+        }
+        Ok(Admitted { asker, payload: authenticated.payload })
+    }
+
+    /// As [`Self::admit`] and [`Self::authorize`], for an upload by a form. Its headers are those that
+    /// a PUT would have.
+    pub(crate) async fn authorize_form(
+        &self,
+        authenticated: Authenticated,
+        headers: &HeaderMap,
+        tags: &Tags,
+        (bucket, key): (&str, &[u8]),
+        arrival: Arrival,
+    ) -> Result<Authorized, Failure> {
+        let mut asker = asker(&authenticated, arrival);
+        if !asker.is_root() {
+            conditions::add_headers(&mut asker.facts, headers)?;
+            conditions::add_creation(&mut asker.facts, true);
+            conditions::add_tags(&mut asker.facts, tags);
+            asker.add_protection(Asked::of(headers)?, arrival.now_ms);
+            self.add_policy_if_any(&mut asker, bucket).await?;
+        }
+        let needs = super::permissions::putting(bucket, key, !tags.is_empty(), headers);
+        self.authorize(Admitted { asker, payload: authenticated.payload }, &needs).await
+    }
+
+    /// Checks every required permission. This is the only constructor of [`Authorized`].
+    pub(crate) async fn authorize(
+        &self,
+        admitted: Admitted,
+        needs: &[Need],
+    ) -> Result<Authorized, Failure> {
+        assert!(!needs.is_empty(), "everything needs something");
+        let Admitted { asker, payload } = admitted;
+        let mut seen = Vec::new();
+        for need in needs {
+            match self.check(&asker, need).await {
+                Ok(None) => {}
+                Ok(Some(tags)) => seen.push((need.clone(), tags)),
+                Err(denial) => return Err(self.absence(&asker, need).await.unwrap_or(denial)),
+            }
+        }
+        Ok(Authorized { asker: Rc::new(asker), payload, seen })
+    }
+
+    /// Whether an action is allowed on a bucket that the request does not name.
+    pub(crate) async fn allows_in(
+        &self,
+        asker: &mut Asker,
+        action: Action,
+        bucket: &str,
+    ) -> Result<bool, Failure> {
+        if asker.is_root() {
+            return Ok(true);
+        }
+        match self.add_policy(asker, bucket).await {
+            Err(failure) if failure.code == Code::AccessDenied => Ok(false),
+            Err(failure) if failure.code != Code::NoSuchBucket => Err(failure),
+            _ => Ok(asker.judge(&Need::of_bucket(action, bucket), None).is_ok()),
+        }
+    }
+
+    /// Checks one permission and returns the object tags used for the decision.
+    pub async fn check(&self, asker: &Asker, need: &Need) -> Result<Option<Tags>, Failure> {
+        let tags = match need.object() {
+            Some(object) if asker.uses_existing_tags(need) => {
+                Some(self.tags_of(object, need).await?)
+            }
+            _ => None,
+        };
+        asker.judge(need, tags.as_ref()).map(|()| tags)
+    }
+
+    /// Whoever may list learns that a key is absent, though it may not be read.
+    async fn absence(&self, asker: &Asker, need: &Need) -> Option<Failure> {
+        let (bucket, key) = need.object().filter(|_| GET.contains(&need.action))?;
+        if !asker.may_list(bucket, key) {
+            return None;
+        }
+        let key = Bytes::copy_from_slice(key.as_bytes());
+        let version = need.version.as_deref().map(parse_name).transpose().ok()?;
+        let absent = self.store.head(bucket, &key, version).await.err();
+        absent.filter(is_absence).map(Failure::from)
+    }
+
+    /// Whether a bucket is visible to a caller who may not list all buckets.
+    pub(crate) async fn may_see(&self, asker: &mut Asker, bucket: &str) -> Result<bool, Failure> {
+        Ok(self.access(asker, bucket).await?.reads)
+    }
+
+    /// Summarizes the caller's read and write access to a bucket.
+    pub async fn access(&self, asker: &mut Asker, bucket: &str) -> Result<Access, Failure> {
+        if asker.is_root() {
+            return Ok(Access { reads: true, writes: true });
+        }
+        match self.add_policy(asker, bucket).await {
+            Ok(()) => {}
+            Err(failure) if failure.code == Code::NoSuchBucket => return Ok(Access::default()),
+            Err(failure) => return Err(failure),
+        }
+        let may = |need: &Need| asker.judge(need, None).is_ok();
+        let reads = may(&Need::of_bucket(Action::ListBucket, bucket))
+            || asker.may_list_top(bucket)
+            || may(&Need::of_bucket(Action::GetBucketLocation, bucket));
+        let writes = may(&Need::of_object(Action::PutObject, bucket, b""));
+        asker.policies.clear();
+        Ok(Access { reads, writes })
+    }
+
+    /// A bucket that does not exist is decided about like one without a policy. Only a request that is allowed finds out.
+    async fn add_policy_if_any(&self, asker: &mut Asker, bucket: &str) -> Result<(), Failure> {
+        match self.add_policy(asker, bucket).await {
+            Err(failure) if failure.code == Code::NoSuchBucket => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    async fn add_policy(&self, asker: &mut Asker, bucket: &str) -> Result<(), Failure> {
+        if asker.policies.contains_key(bucket) {
+            return Ok(());
+        }
+        let policy = match self.store.bucket_setting(bucket, POLICY).await? {
+            None => None,
+            Some(text) => Some(self.policies.read(bucket, text)?),
+        };
+        let opens = asker.is_anonymous() && policy.as_deref().is_some_and(Policy::is_public);
+        let policy = match opens && self.public_access(bucket).await?.restricts {
+            true => None,
+            false => policy,
+        };
+        asker.policies.insert(bucket.to_owned(), policy);
+        Ok(())
+    }
+
+    /// The tags of an object; one that is not there has none.
+    async fn tags_of(&self, (bucket, key): (&str, &str), need: &Need) -> Result<Tags, Failure> {
+        // The body of a request may name a key that no object can have.
+        check_key(key.as_bytes())?;
+        let version = need.version.as_deref().map(parse_name).transpose()?;
+        match self.store.head(bucket, &Bytes::copy_from_slice(key.as_bytes()), version).await {
+            Ok(info) => Ok(info.tags),
+            Err(Error::NoSuchBucket) => Ok(Tags::new()),
+            Err(error) if is_absence(&error) => Ok(Tags::new()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Whether there is nothing to read.
+pub(super) fn is_absence(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::NoSuchKey | Error::NoSuchVersion | Error::Deleted { .. } | Error::IsMarker { .. }
+    )
+}
+
+/// Makes a missing key look like a forbidden one to callers who may not list the bucket.
+pub fn hide_absence<T>(
+    asker: &Asker,
+    needs: &[Need],
+    outcome: Result<T, Failure>,
+) -> Result<T, Failure> {
+    let Err(failure) = &outcome else { return outcome };
+    if asker.is_root() || !matches!(failure.code, Code::NoSuchKey | Code::NoSuchVersion) {
+        return outcome;
+    }
+    let mut objects = needs.iter().filter_map(Need::object);
+    if objects.all(|(bucket, key)| asker.may_list(bucket, key)) {
+        return outcome;
+    }
+    Err(denied("Access denied: reading the key is not allowed, or the key does not exist."))
+}
+
+/// What an answer says of itself is chosen by its owner, not by whoever makes others follow a link.
+fn refuse_overrides(request: &Request) -> Result<(), Failure> {
+    if request.target.query.iter().any(|one| one.name.starts_with("response-")) {
+        let text = "Request specific response headers cannot be used for anonymous GET requests.";
+        return Err(Failure::new(Code::InvalidRequest, text));
+    }
+    Ok(())
+}
+
+pub(super) fn asker(authenticated: &Authenticated, arrival: Arrival) -> Asker {
+    let identity = authenticated.identity.clone();
+    let (caller, policies) = (authenticated.caller(), BTreeMap::new());
+    let facts = match identity {
+        Identity::Root => Facts::default(),
+        Identity::User(_) | Identity::Anonymous => authenticated.facts(arrival),
+    };
+    Asker { identity, caller, facts, policies }
+}
+
+/// Caches parsed policies with their source text. An entry is used only if it matches the text just
+/// read.
+#[derive(Default)]
+pub struct Policies {
+    parsed: RefCell<BTreeMap<String, (Bytes, Rc<Policy>)>>,
+}
+
+impl Policies {
+    const POLICIES_MAX: usize = 64;
+
+    fn read(&self, bucket: &str, text: Bytes) -> Result<Rc<Policy>, Failure> {
+        let mut parsed = self.parsed.borrow_mut();
+        if let Some((of, policy)) = parsed.get(bucket)
+            && *of == text
+        {
+            return Ok(Rc::clone(policy));
+        }
+        let policy = Policy::parse(&text, Home::Bucket(bucket)).map_err(|reason| {
+            tracing::error!(
+                bucket,
+                reason,
+                "stored bucket policy cannot be parsed: requests \
+                that it governs are denied; set the policy again"
+            );
+            denied("Access denied: the stored bucket policy cannot be parsed.")
+        })?;
+        let policy = Rc::new(policy);
+        if parsed.len() >= Self::POLICIES_MAX {
+            parsed.clear();
+        }
+        parsed.insert(bucket.to_owned(), (text, Rc::clone(&policy)));
+        Ok(policy)
+    }
+}

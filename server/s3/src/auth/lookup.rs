@@ -1,0 +1,120 @@
+//! Looks up the stored identity for a request's access key. The lookup precedes signature
+//! verification, which needs the secret.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::policy::is_user_name;
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::secret::Secret;
+
+use super::authorizer::Authorizer;
+use super::users::Claimant;
+use super::{Head, Kind};
+use crate::error::Failure;
+use crate::protocol::form::Form;
+
+pub(super) const TOKEN: &str = "x-amz-security-token";
+
+/// The secret of an access key, and whose key it is.
+pub struct Credential {
+    pub user: String,
+    pub secret: Secret,
+    pub expires_ms: Option<u64>,
+}
+
+/// The access key and session token in a request. Authentication reports malformed values later.
+#[derive(Debug, PartialEq, Eq)]
+struct Named<'a> {
+    access_key: &'a str,
+    token: Option<&'a str>,
+}
+
+impl Authorizer {
+    pub async fn claimant(&self, head: &Head<'_>) -> Result<Option<Claimant>, Failure> {
+        self.look_up(named(head)).await
+    }
+
+    pub(crate) async fn claimant_of_form(&self, form: &Form) -> Result<Option<Claimant>, Failure> {
+        let token = form.get("x-amz-security-token");
+        let named = access_key_of_form(form).map(|access_key| Named { access_key, token });
+        self.look_up(named).await
+    }
+
+    pub(super) async fn claimant_named(
+        &self,
+        access_key: &str,
+    ) -> Result<Option<Claimant>, Failure> {
+        self.look_up(Some(Named { access_key, token: None })).await
+    }
+
+    /// Returns the secret that verifies signatures for this access key and session token.
+    pub async fn secret_of(
+        &self,
+        (access_key, token): (&str, Option<&str>),
+    ) -> Result<Option<Credential>, Failure> {
+        let claimant = self.look_up(Some(Named { access_key, token })).await?;
+        let expires_ms = claimant.as_ref().and_then(|one| one.subject.expires_ms);
+        let found = self.gate.users.find(access_key, claimant.as_ref(), token.is_some());
+        let user = claimant.as_ref().map_or(access_key, |one| &one.subject.name).to_owned();
+        Ok(found.ok().map(|(_, secret)| Credential {
+            user,
+            secret: Secret::new(secret),
+            expires_ms,
+        }))
+    }
+
+    async fn look_up(&self, named: Option<Named<'_>>) -> Result<Option<Claimant>, Failure> {
+        let Some(Named { access_key, token }) = named else { return Ok(None) };
+        if self.gate.users.have(access_key) || !is_user_name(access_key) {
+            return Ok(None);
+        }
+        let identities = &self.identities;
+        let subject = match token {
+            None => identities.subject(access_key).await?,
+            Some(token) => identities.temporary(access_key, token).await?,
+        };
+        let now_ms = self.store.runtime().wall().0;
+        let subject = subject.filter(|one| one.expires_ms.is_none_or(|expires| now_ms < expires));
+        let (access_key, has_token) = (access_key.to_owned(), token.is_some());
+        Ok(subject.map(|subject| Claimant { access_key, subject, has_token }))
+    }
+}
+
+impl<'a> Head<'a> {
+    /// The access key that the request claims to be signed with.
+    pub fn access_key(&self) -> Option<&'a str> {
+        Some(named(self)?.access_key)
+    }
+}
+
+pub(crate) fn access_key_of_form(form: &Form) -> Option<&str> {
+    let credential = form.get("x-amz-credential").and_then(access_key);
+    credential.or_else(|| form.get("awsaccesskeyid"))
+}
+
+fn named<'a>(head: &Head<'a>) -> Option<Named<'a>> {
+    let parameter = |name| head.target.query.get(name);
+    let access_key = match Kind::of(head) {
+        Kind::HeaderV4(fields) => {
+            let fields = fields.split(',').map(str::trim);
+            access_key(fields.filter_map(|field| field.strip_prefix("Credential=")).next()?)?
+        }
+        Kind::QueryV4 => access_key(parameter("X-Amz-Credential")?)?,
+        Kind::HeaderV2(fields) => fields.rsplit_once(':')?.0,
+        Kind::QueryV2 => parameter("AWSAccessKeyId")?,
+        Kind::Anonymous | Kind::PostForm | Kind::Unknown(_) | Kind::Conflicting => return None,
+    };
+    Some(Named { access_key, token: session_token(head) })
+}
+
+/// The session token of temporary credentials. Presigned URLs spell its parameter in two ways.
+pub(super) fn session_token<'a>(head: &Head<'a>) -> Option<&'a str> {
+    let header = head.headers.get(TOKEN).and_then(|value| value.to_str().ok());
+    let mut parameters = head.target.query.iter();
+    let mut parameter = || parameters.find(|one| one.name.eq_ignore_ascii_case(TOKEN));
+    header.or_else(|| parameter().map(|one| one.value.as_str()))
+}
+
+/// What stands before the scope of a credential.
+fn access_key(credential: &str) -> Option<&str> {
+    credential.rsplitn(5, '/').nth(4)
+}

@@ -1,0 +1,99 @@
+//! Builds signature errors with S3's diagnostic fields, such as the string to sign and the server
+//! time, so that clients can compare them with their own.
+//!
+//! The fields never include values that a proxy may have added: listing a header as signed must not
+//! reveal its value.
+
+use std::fmt::Write;
+
+use basalt_wire::date;
+
+use super::SKEW_MS_MAX;
+use crate::error::{Code, Failure};
+use crate::signature::sigv4::Signed;
+
+/// Headers that clients sign, but for those that begin with `x-amz-`.
+const OF_CLIENTS: [&str; 20] = [
+    "accept",
+    "accept-encoding",
+    "amz-sdk-invocation-id",
+    "amz-sdk-request",
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-length",
+    "content-md5",
+    "content-type",
+    "date",
+    "expect",
+    "expires",
+    "host",
+    "if-match",
+    "if-none-match",
+    "range",
+    "transfer-encoding",
+    "user-agent",
+];
+/// A key of the client's own, which no log is to hold.
+const ENDS_OF_KEYS: [&str; 2] = ["customer-key", "security-token"];
+
+pub(super) fn unknown_key(access_key: &str) -> Failure {
+    Failure::of(Code::InvalidAccessKeyId).with("AWSAccessKeyId", access_key)
+}
+
+pub(super) fn mismatch(access_key: &str, provided: &str) -> Failure {
+    Failure::of(Code::SignatureDoesNotMatch)
+        .with("AWSAccessKeyId", access_key)
+        .with("SignatureProvided", provided)
+}
+
+/// Adds the text whose signature was expected.
+pub(super) fn with_string_to_sign(failure: Failure, text: &[u8]) -> Failure {
+    failure
+        .with("StringToSign", String::from_utf8_lossy(text))
+        .with("StringToSignBytes", spaced_hex(text))
+}
+
+/// Adds the version 4 canonical request.
+pub(super) fn with_canonical_request(failure: Failure, signed: &Signed<'_>) -> Failure {
+    let may_be_told = signed.header_names.iter().all(|name| is_of_client(name));
+    if failure.code != Code::SignatureDoesNotMatch || !may_be_told {
+        return failure;
+    }
+    let request = signed.canonical_request();
+    failure
+        .with("CanonicalRequest", String::from_utf8_lossy(&request))
+        .with("CanonicalRequestBytes", spaced_hex(&request))
+}
+
+/// Whether a signed header's value can be returned without revealing anything new to the client.
+pub(super) fn is_of_client(header: &str) -> bool {
+    let is_key = ENDS_OF_KEYS.iter().any(|end| header.ends_with(end));
+    (header.starts_with("x-amz-") && !is_key) || OF_CLIENTS.contains(&header)
+}
+
+/// The error for clock skew. `time` is the timestamp in the request.
+pub(super) fn skewed(time: &str, now_ms: u64) -> Failure {
+    let text = "The difference between the request's time and the server's is too large.";
+    Failure::new(Code::RequestTimeTooSkewed, text)
+        .with("RequestTime", time)
+        .with("ServerTime", date::iso(now_ms))
+        .with("MaxAllowedSkewMilliseconds", SKEW_MS_MAX.to_string())
+}
+
+/// The error for an expired presigned URL.
+pub(super) fn expired(end_ms: u64, now_ms: u64) -> Failure {
+    Failure::new(Code::AccessDenied, "Request has expired.")
+        .with("Expires", date::iso(end_ms))
+        .with("ServerTime", date::iso(now_ms))
+}
+
+fn spaced_hex(bytes: &[u8]) -> String {
+    let mut hex = String::with_capacity(3 * bytes.len());
+    for byte in bytes {
+        let blank = if hex.is_empty() { "" } else { " " };
+        write!(hex, "{blank}{byte:02x}").expect("a string takes everything");
+    }
+    hex
+}

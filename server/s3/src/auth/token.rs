@@ -1,0 +1,79 @@
+//! Authenticates STS callers and decides who gets temporary credentials: users who sign with their
+//! own access key, and federated users unless a policy denies it.
+
+use std::rc::Rc;
+
+use basalt_iam::policy::{
+    Action, Caller, Fact, Key, Name, Policy, Question, Resource, Verdict, decide,
+};
+use basalt_iam::providers::Guest;
+
+use super::conditions::Arrival;
+use super::payload::Payload;
+use super::{Gate, Head, Identity, Kind, Purpose, denied};
+use crate::error::Failure;
+
+/// Who has signed a request to the token service.
+pub struct TokenCaller {
+    /// The user or root that the credentials belong to.
+    pub name: String,
+    pub is_root: bool,
+    /// It has signed with its own secret, not with a further access key or temporary credentials.
+    is_own: bool,
+}
+
+impl TokenCaller {
+    /// Rejects temporary credentials and service accounts, because the new credentials could
+    /// outlive them.
+    pub fn check_may_assume_role(&self) -> Result<(), Failure> {
+        match self.is_own {
+            true => Ok(()),
+            false => Err(denied("Only a user's own access key can ask for temporary credentials.")),
+        }
+    }
+}
+
+impl Gate {
+    pub fn owner_of_token(
+        &self,
+        head: &Head<'_>,
+        now_ms: u64,
+    ) -> Result<(TokenCaller, Payload), Failure> {
+        let unsigned =
+            || denied("The token service needs a version 4 signature in the Authorization header.");
+        let Kind::HeaderV4(fields) = Kind::of(head) else { return Err(unsigned()) };
+        let authenticated = self.header(head, fields, now_ms, Purpose::Tokens)?;
+        let name = match &authenticated.identity {
+            Identity::Root => self.users.root_name(),
+            Identity::User(subject) => &subject.name,
+            Identity::Anonymous => return Err(unsigned()),
+        };
+        let is_own = head.claimant.is_none_or(|one| one.access_key == one.subject.name);
+        let is_guest = head.claimant.is_some_and(|one| one.subject.guest.is_some());
+        let is_root = !is_guest && name == self.users.root_name();
+        Ok((TokenCaller { name: name.to_owned(), is_root, is_own }, authenticated.payload))
+    }
+}
+
+/// Fails if a federated user's policy denies credentials of this duration. No explicit allow is
+/// required.
+pub fn check_guest(
+    guest: &Guest,
+    policies: &[Rc<Policy>],
+    seconds: u64,
+    arrival: Arrival,
+) -> Result<(), Failure> {
+    let caller = Caller::User(guest.name.clone());
+    let mut facts = arrival.facts(&caller);
+    facts.extend(&guest.facts());
+    let lasting = i64::try_from(seconds).unwrap_or(i64::MAX);
+    facts.set(Key::Named(Name::SessionSeconds), Fact::Number(lasting));
+    let (action, resource) = (Action::AssumeRoleWithWebIdentity, Resource::Service);
+    let question = Question { caller: &caller, action, resource, facts: &facts };
+    match decide(policies.iter().map(Rc::as_ref), &question) {
+        Verdict::Allowed | Verdict::Silent => Ok(()),
+        Verdict::Denied => Err(denied(format!(
+            "A policy of this user denies {action} for {seconds} seconds; a shorter DurationSeconds may be allowed."
+        ))),
+    }
+}

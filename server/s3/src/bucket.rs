@@ -1,0 +1,356 @@
+//! Handles requests to create, inspect, list and delete buckets.
+
+pub mod configuration;
+pub mod cors;
+mod defaults;
+pub mod lifecycle;
+mod list_metadata;
+pub(crate) mod list_objects;
+pub(crate) mod list_uploads;
+mod list_versions;
+pub mod policy;
+pub mod replication;
+pub mod versioning;
+
+use std::rc::Rc;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::policy::Action;
+use basalt_net::mailbox::Mailbox;
+use basalt_notify::events::{Kind, Version};
+use basalt_store::{Bucket, Deletion, Error, Exempt, Store, Tags, Versioning};
+use basalt_wire::date;
+use bytes::Bytes;
+use http::StatusCode;
+use http::header::{HeaderName, LOCATION};
+use http_body::Body;
+
+use crate::auth::{Admitted, Asker, Authorized, Authorizer, Need, parse_decimal};
+use crate::error::{Code, Failure};
+use crate::events::Notifier;
+use crate::limits::timeouts::Watch;
+use crate::object::delete::is_forced;
+use crate::object::lock::document;
+use crate::object::tagging::{self, BUCKET_TAGS, kept_of_bucket};
+use crate::protocol::body::document;
+use crate::protocol::request::{OWNER_ID, OWNER_NAME, Request};
+use crate::protocol::response::{self, Answer};
+use crate::xml::{self, Writer};
+use configuration::{Configuration, Ownership, gives_to_others};
+use replication::config::ReplicationConfig;
+
+/// ListBuckets tells at most so many at once.
+const BUCKETS_MAX: u64 = 10_000;
+/// The setting of a bucket that holds the region that its creator named.
+const CREATED_IN: &str = "created-in";
+const LOCATION_BYTES_MAX: usize = 63;
+const ARN: HeaderName = HeaderName::from_static("x-amz-bucket-arn");
+
+/// The handlers of operations on buckets and their configuration.
+pub struct BucketApi {
+    pub store: Store,
+    pub auth: Rc<Authorizer>,
+    pub events: Rc<Notifier>,
+    pub replication: Rc<ReplicationConfig>,
+}
+
+impl BucketApi {
+    pub(crate) async fn list_buckets(
+        &self,
+        request: &Request,
+        admitted: Admitted,
+    ) -> Result<Answer, Failure> {
+        let mut asker = admitted.asker;
+        if asker.is_anonymous() {
+            return Err(asker.refusal("Anonymous users cannot list buckets.".to_owned()));
+        }
+        let limit = match request.target.query.filled("max-buckets") {
+            None => BUCKETS_MAX,
+            Some(text) => parse_decimal(text)
+                .filter(|limit| (1..=BUCKETS_MAX).contains(limit))
+                .ok_or_else(|| {
+                    let why = "Argument max-buckets must be an integer between 1 and 10000.";
+                    Failure::argument("max-buckets", text, why)
+                })?,
+        };
+        let prefix = request.parameter("prefix").unwrap_or_default();
+        let after = request.parameter("continuation-token").unwrap_or_default();
+        let region = request.target.query.filled("bucket-region");
+        let mut buckets = match (region, self.auth.region().as_deref()) {
+            (Some(asked), Some(region)) if asked != region => Vec::new(),
+            _ => self.store.buckets().await?,
+        };
+        buckets.retain(|bucket| bucket.name.starts_with(prefix) && *bucket.name > *after);
+        buckets.sort_by(|one, other| one.name.cmp(&other.name));
+        let limit = usize::try_from(limit).expect("small");
+        let all = Need::of_service(Action::ListAllMyBuckets);
+        if let Err(refusal) = self.auth.check(&asker, &all).await {
+            buckets = self.visible(&mut asker, buckets, limit).await?;
+            // Users of a file have always been shown an empty list.
+            let is_declared = asker.user().is_some_and(|user| self.auth.gate.is_reserved(user));
+            let is_of_all = prefix.is_empty() && after.is_empty() && region.is_none();
+            if buckets.is_empty() && is_of_all && !is_declared {
+                return Err(refusal);
+            }
+        }
+        Ok(response::xml(bucket_list(&buckets, limit, prefix)))
+    }
+
+    /// The first of `buckets` that somebody may list or locate: `limit` of them, and one more where
+    /// there is one.
+    async fn visible(
+        &self,
+        asker: &mut Asker,
+        buckets: Vec<Bucket>,
+        limit: usize,
+    ) -> Result<Vec<Bucket>, Failure> {
+        let mut visible = Vec::new();
+        for bucket in buckets {
+            if self.auth.may_see(asker, &bucket.name).await? {
+                visible.push(bucket);
+            }
+            if visible.len() > limit {
+                break;
+            }
+        }
+        Ok(visible)
+    }
+
+    pub async fn create_bucket<B: Body<Data = Bytes> + Unpin>(
+        &self,
+        request: &Request,
+        admitted: Admitted,
+        body: &mut B,
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
+        let Admitted { mut asker, payload } = admitted;
+        asker.check_hope()?;
+        let lock = document::of_new_bucket(&request.headers)?;
+        let ownership = request.header("x-amz-object-ownership").map(|name| {
+            Ownership::of_name(name).ok_or_else(|| {
+                let text = format!("Invalid x-amz-object-ownership header: {name}");
+                Failure::argument("x-amz-object-ownership", name, text)
+            })
+        });
+        let ownership = ownership.transpose()?;
+        let Creation { location, tags } =
+            Creation::parse(&document(request, payload, body, watch).await?)?;
+        let name = request.bucket();
+        if let Some(location) = &location {
+            asker.set_location(location);
+        }
+        self.auth.check(&asker, &Need::of_bucket(Action::CreateBucket, name)).await?;
+        if ownership.is_some() {
+            let need = Need::of_bucket(Action::PutBucketOwnershipControls, name);
+            self.auth.check(&asker, &need).await?;
+        }
+        if !tags.is_empty() {
+            self.auth.check(&asker, &Need::of_bucket(Action::PutBucketTagging, name)).await?;
+        }
+        if lock.is_some() {
+            for action in [Action::PutBucketObjectLockConfiguration, Action::PutBucketVersioning] {
+                self.auth.check(&asker, &Need::of_bucket(action, name)).await?;
+            }
+        }
+        self.check_location(location.as_deref())?;
+        if ownership == Some(Ownership::BucketOwnerEnforced) && gives_to_others(&request.headers) {
+            return Err(Failure::of(Code::InvalidBucketAcl));
+        }
+        let is_site = self.replication.is_site().await?;
+        if let Err(error) = self.store.create_bucket_with(name, lock).await {
+            // To whom a bucket is nothing, it is somebody else's.
+            let is_others =
+                error == Error::BucketExists && !self.auth.may_see(&mut asker, name).await?;
+            return Err(if is_others {
+                Failure::of(Code::BucketAlreadyExists)
+            } else {
+                error.into()
+            });
+        }
+        self.events.announce(request, Kind::BucketCreated, Version::default);
+        // At a site it keeps versions before anybody is told that it is there.
+        if is_site {
+            self.store.set_versioning(name, Versioning::Enabled, Exempt::default()).await?;
+        }
+        // Cut off in between, the bucket is there without: nobody was told that it has them.
+        if !tags.is_empty() {
+            self.store.set_bucket_setting(name, BUCKET_TAGS, kept_of_bucket(&tags)).await?;
+        }
+        if let Some(location) = location.filter(|location| self.keeps_location(location)) {
+            let kept = Some(Bytes::from(location));
+            self.store.set_bucket_setting(name, CREATED_IN, kept).await?;
+        }
+        if let Some(ownership) = ownership {
+            let (setting, kept) = (Configuration::Ownership.setting(), ownership.document());
+            self.store.set_bucket_setting(name, setting, Some(Bytes::from(kept))).await?;
+        }
+        let mut answer = response::empty(StatusCode::OK);
+        response::set(&mut answer, LOCATION, &format!("/{name}"));
+        response::set(&mut answer, ARN, &format!("arn:aws:s3:::{name}"));
+        Ok(answer)
+    }
+
+    /// Where the server has no region of its own, a bucket is told to be in the one that it was created in.
+    fn keeps_location(&self, location: &str) -> bool {
+        let is_name = (1..=LOCATION_BYTES_MAX).contains(&location.len())
+            && location.bytes().all(|byte| byte.is_ascii_graphic());
+        is_name && self.auth.region().is_none()
+    }
+
+    /// `None` is S3's first region, where nobody named it.
+    async fn region_of(&self, bucket: &str) -> Result<Option<String>, Failure> {
+        if let Some(own) = self.auth.region() {
+            self.store.bucket(bucket).await?;
+            return Ok(Some(own.to_string()).filter(|own| own != DEFAULT_REGION));
+        }
+        let created_in = self.store.bucket_setting(bucket, CREATED_IN).await?;
+        Ok(created_in.map(|region| String::from_utf8_lossy(&region).into_owned()))
+    }
+
+    /// A client may name a region; where none is configured, any will do.
+    fn check_location(&self, stated: Option<&str>) -> Result<(), Failure> {
+        let stated = stated.unwrap_or_default();
+        let is_served = match self.auth.region().as_deref() {
+            None => true,
+            Some(region) => stated.is_empty() || stated == region,
+        };
+        if is_served {
+            return Ok(());
+        }
+        Err(Failure::new(
+            Code::InvalidLocationConstraint,
+            format!("The location constraint '{stated}' is not this server's region."),
+        )
+        .with("LocationConstraint", stated))
+    }
+
+    pub(crate) async fn head_bucket(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let region = self.region_of(request.bucket()).await?;
+        let mut answer = response::empty(StatusCode::OK);
+        let region = region.as_deref().unwrap_or(DEFAULT_REGION);
+        response::set(&mut answer, HeaderName::from_static("x-amz-bucket-region"), region);
+        response::set(&mut answer, ARN, &format!("arn:aws:s3:::{}", request.bucket()));
+        Ok(answer)
+    }
+
+    pub async fn delete_bucket(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let name = request.bucket();
+        let removed =
+            |deletion: &_, deleted| self.events.announce_deletion(request, deletion, deleted);
+        self.replication.await_removals_at_sites(name).await?;
+        let deleted = match is_forced(&request.headers)? {
+            true => {
+                self.auth.refuse_force(name, Code::MethodNotAllowed).await?;
+                let asker = authorized.asker();
+                let forced = self.auth.begin_forced(&asker, name).await?;
+                let may_remove = async |it: &Deletion| self.auth.may_remove(&forced, it).await;
+                let deleting = self.store.delete_bucket_whole(name, &may_remove, &removed);
+                let deleted = Box::pin(deleting).await;
+                if deleted == Err(Error::BucketNotEmpty) {
+                    forced.outcome()?;
+                }
+                deleted
+            }
+            false => self.store.delete_bucket(name).await,
+        };
+        match deleted {
+            Ok(()) => {
+                self.events.announce(request, Kind::BucketRemoved, Version::default);
+                self.replication.forget_targets(name).await;
+                self.events.outlast_rules(request).await;
+                Ok(response::empty(StatusCode::NO_CONTENT))
+            }
+            // What is left there may show in no list of objects.
+            Err(Error::BucketNotEmpty)
+                if self.store.bucket(name).await?.versioning != Versioning::Unset =>
+            {
+                let text = "The bucket you tried to delete is not empty. You must delete all versions in \
+                            the bucket.";
+                Err(Failure::new(Code::BucketNotEmpty, text))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) async fn bucket_location(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let region = match self.region_of(request.bucket()).await {
+            Err(failure) if failure.code == Code::NoSuchBucket => {
+                // minio-go asks this before anything else, and programs made with it compare the
+                // text to the letter: S3's has no full stop.
+                let text = "The specified bucket does not exist";
+                return Err(Failure::told(Code::NoSuchBucket, text, "There is no such bucket."));
+            }
+            region => region?,
+        };
+        let mut xml = Writer::s3("LocationConstraint");
+        xml.bare(region.as_deref().unwrap_or_default());
+        Ok(response::xml(xml.finish()))
+    }
+}
+
+/// The parsed body of CreateBucket.
+#[derive(Default)]
+struct Creation {
+    /// The region.
+    location: Option<String>,
+    tags: Tags,
+}
+
+impl Creation {
+    fn parse(document: &[u8]) -> Result<Self, Failure> {
+        if document.trim_ascii().is_empty() {
+            return Ok(Self::default());
+        }
+        let root = xml::parse(document, "CreateBucketConfiguration")?;
+        // Of buckets that are directories in one zone.
+        if let Some(child) = ["Location", "Bucket"].iter().find(|name| root.child(name).is_some()) {
+            return Err(Failure::not_implemented(&format!("{child} in a CreateBucket request")));
+        }
+        let location = root.child_text("LocationConstraint").map(|text| text.trim().to_owned());
+        let tags = root.child("Tags").map(tagging::of_new_bucket).transpose()?;
+        Ok(Self { location, tags: tags.unwrap_or_default() })
+    }
+}
+
+/// The region that clients take for granted.
+const DEFAULT_REGION: &str = "us-east-1";
+
+fn bucket_list(buckets: &[Bucket], limit: usize, prefix: &str) -> String {
+    let mut xml = Writer::s3("ListAllMyBucketsResult");
+    owner(&mut xml);
+    let page = &buckets[..limit.min(buckets.len())];
+    xml.element("Buckets", |xml| {
+        for bucket in page {
+            xml.element("Bucket", |xml| {
+                xml.text("Name", &bucket.name);
+                xml.text("CreationDate", &date::iso(bucket.created_ms));
+            });
+        }
+    });
+    if let Some(last) = page.last().filter(|_| page.len() < buckets.len()) {
+        xml.text("ContinuationToken", &last.name);
+    }
+    if !prefix.is_empty() {
+        xml.text("Prefix", prefix);
+    }
+    xml.finish()
+}
+
+pub(crate) fn owner(xml: &mut Writer) {
+    xml.element("Owner", |xml| {
+        xml.text("ID", OWNER_ID);
+        xml.text("DisplayName", OWNER_NAME);
+    });
+}

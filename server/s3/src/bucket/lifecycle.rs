@@ -1,0 +1,149 @@
+//! Handles a bucket's lifecycle configuration and the expiration header of responses.
+
+pub mod document;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::Tier;
+use basalt_net::mailbox::Mailbox;
+use basalt_store::rules::lifecycle::{Presentation, Rules};
+use basalt_store::{ObjectInfo, Tags, Written};
+use basalt_wire::date;
+use basalt_wire::percent::encoded;
+use http::{HeaderName, StatusCode};
+
+use super::BucketApi;
+use crate::auth::Authorized;
+use crate::error::{Code, Failure};
+use crate::object::ObjectApi;
+use crate::protocol::request::Request;
+use crate::protocol::response::{self, Answer};
+
+pub const EXPIRATION: HeaderName = HeaderName::from_static("x-amz-expiration");
+const MINIMUM_SIZE: HeaderName =
+    HeaderName::from_static("x-amz-transition-default-minimum-object-size");
+/// The first is the default: objects of any size are transitioned.
+const MINIMUM_SIZES: [&str; 2] = ["varies_by_storage_class", "all_storage_classes_128K"];
+
+impl BucketApi {
+    pub(crate) async fn get_lifecycle(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let rules = self.store.presented_rules(request.bucket()).await?;
+        let (rules, Presentation { minimum_size, filters }) =
+            rules.ok_or_else(|| Failure::of(Code::NoSuchLifecycleConfiguration))?;
+        let mut answer = response::xml(document::write(&rules, &filters));
+        response::set(
+            &mut answer,
+            MINIMUM_SIZE,
+            minimum_size.as_deref().unwrap_or(MINIMUM_SIZES[0]),
+        );
+        Ok(answer)
+    }
+
+    pub(crate) async fn put_lifecycle(
+        &self,
+        request: &Request,
+        text: &[u8],
+    ) -> Result<Answer, Failure> {
+        let minimum_size = request.header(MINIMUM_SIZE.as_str());
+        if let Some(other) = minimum_size.filter(|value| !MINIMUM_SIZES.contains(value)) {
+            let text = format!("{MINIMUM_SIZE} must be {}.", MINIMUM_SIZES.join(" or "));
+            return Err(Failure::argument(MINIMUM_SIZE.as_str(), other, text));
+        }
+        self.set_lifecycle(request.bucket(), text, minimum_size).await?;
+        let mut answer = response::empty(StatusCode::OK);
+        response::set(&mut answer, MINIMUM_SIZE, minimum_size.unwrap_or(MINIMUM_SIZES[0]));
+        Ok(answer)
+    }
+
+    pub async fn set_lifecycle(
+        &self,
+        bucket: &str,
+        text: &[u8],
+        minimum_size: Option<&str>,
+    ) -> Result<(), Failure> {
+        let has_lock = self.store.bucket(bucket).await?.lock.is_some();
+        let (mut rules, filters) = document::parse(text)?;
+        if has_lock && rules.take_all_versions() {
+            let text = "ExpiredObjectAllVersions and DelMarkerExpiration cannot be used in a bucket with object lock.";
+            return Err(Failure::new(Code::InvalidArgument, text));
+        }
+        self.check_tiers_of(&rules).await?;
+        for rule in rules.0.iter_mut().filter(|rule| rule.id.is_empty()) {
+            rule.id = format!("{:032x}", self.store.runtime().random_u128());
+        }
+        let presentation = Presentation { minimum_size: minimum_size.map(str::to_owned), filters };
+        Ok(self.store.set_presented_rules(bucket, Some(&rules), Some(&presentation)).await?)
+    }
+
+    pub(crate) async fn delete_lifecycle(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        self.store.set_rules(request.bucket(), None).await?;
+        Ok(response::empty(StatusCode::NO_CONTENT))
+    }
+
+    /// Fails unless every tier that the rules name exists.
+    pub(crate) async fn check_tiers_of(&self, rules: &Rules) -> Result<(), Failure> {
+        let mut named = rules.0.iter().flat_map(|rule| rule.tiers()).peekable();
+        if named.peek().is_none() {
+            return Ok(());
+        }
+        let all = self.auth.identities.list::<Tier>().await?;
+        let Some(name) = named.find(|name| all.iter().all(|(there, _)| there != name)) else {
+            return Ok(());
+        };
+        let reason = format!("There is no tier {name}; add it with `mc ilm tier add` first.");
+        Err(Failure::told(Code::InvalidStorageClass, "Invalid storage class.", reason))
+    }
+}
+
+impl ObjectApi {
+    /// Adds the expiration header to a read response, unless the request names a version, which may
+    /// be noncurrent.
+    pub(crate) async fn tell_expiry(
+        &self,
+        answer: &mut Answer,
+        request: &Request,
+        info: &ObjectInfo,
+    ) {
+        if request.parameter("versionId").is_none()
+            && let Some(rules) = self.store.rules_to_tell(request.bucket()).await
+            && let Some(told) = expiry(&rules, request, info.size, &info.tags, info.modified_ms)
+        {
+            response::set(answer, EXPIRATION, &told);
+        }
+    }
+
+    /// Adds the expiration header to a write response.
+    pub(crate) async fn tell_written_expiry(
+        &self,
+        answer: &mut Answer,
+        request: &Request,
+        written: &Written,
+    ) {
+        if let Some(rules) = self.store.rules_to_tell(request.bucket()).await
+            && let Some(told) =
+                expiry(&rules, request, written.size, &written.tags, written.modified_ms)
+        {
+            response::set(answer, EXPIRATION, &told);
+        }
+    }
+}
+
+fn expiry(
+    rules: &Rules,
+    request: &Request,
+    size: u64,
+    tags: &Tags,
+    modified_ms: u64,
+) -> Option<String> {
+    let (expiry_ms, id) = rules.expiry(request.key(), size, tags, modified_ms)?;
+    let is_plain = id.bytes().all(|byte| (b' '..=b'~').contains(&byte) && byte != b'"');
+    let id = if is_plain { id.to_owned() } else { encoded(id) };
+    Some(format!("expiry-date=\"{}\", rule-id=\"{id}\"", date::http(expiry_ms)))
+}

@@ -1,0 +1,139 @@
+//! Handles bucket policy requests. A policy is stored and returned byte for byte, unless only its
+//! compact form fits.
+//!
+//! Where S3 and MinIO respond differently to a PUT, MinIO's clients (`mc`, its consoles and SDKs)
+//! get MinIO's response. Authorization and the meaning of a policy never depend on the client.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::policy::{Flaw, Home, Json, POLICY_BYTES_MAX, Policy, compact};
+use basalt_net::mailbox::Mailbox;
+use basalt_wire::text_encoding;
+use bytes::Bytes;
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
+use http_body::Body;
+
+use super::BucketApi;
+use crate::auth::Authorized;
+use crate::error::{Code, Failure};
+use crate::limits::timeouts::Watch;
+use crate::protocol::body::document_within;
+use crate::protocol::request::Request;
+use crate::protocol::response::{self, Answer};
+use crate::xml::Writer;
+
+/// The setting of a bucket that holds its policy.
+pub const POLICY: &str = "policy";
+/// Longest policy with its white space.
+const BODY_BYTES_MAX: usize = 128 << 10;
+
+impl BucketApi {
+    pub(crate) async fn get_bucket_policy(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let kept = self.store.bucket_setting(request.bucket(), POLICY).await?;
+        let kept = kept.ok_or_else(|| Failure::of(Code::NoSuchBucketPolicy))?;
+        let mut answer = response::text(String::from_utf8_lossy(&kept).into_owned());
+        response::set(&mut answer, CONTENT_TYPE, "application/json");
+        Ok(answer)
+    }
+
+    pub(crate) async fn put_bucket_policy<B: Body<Data = Bytes> + Unpin>(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+        body: &mut B,
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
+        let bucket = request.bucket();
+        let long = || too_large(BODY_BYTES_MAX, "with");
+        let text = document_within(BODY_BYTES_MAX, long, request, authorized, body, watch).await?;
+        match request.header("user-agent").is_some_and(|agent| agent.starts_with("MinIO ")) {
+            true => self.set_policy_as_minio(bucket, text).await?,
+            false => self.set_policy(bucket, text).await?,
+        }
+        Ok(response::empty(StatusCode::NO_CONTENT))
+    }
+
+    /// Sets a policy as MinIO does. A document without statements deletes the policy, which is how
+    /// consoles make a bucket private. Errors give their cause in Message, the only field that
+    /// these clients show.
+    pub async fn set_policy_as_minio(&self, bucket: &str, text: Bytes) -> Result<(), Failure> {
+        if has_no_statements(&text) {
+            return Ok(self.store.set_bucket_setting(bucket, POLICY, None).await?);
+        }
+        self.set_policy(bucket, text).await.map_err(|mut failure| {
+            if let Some(reason) = failure.detail("Reason") {
+                failure.message = reason.to_owned().into();
+            }
+            failure
+        })
+    }
+
+    /// Puts a bucket under the policy that a document is.
+    async fn set_policy(&self, bucket: &str, text: Bytes) -> Result<(), Failure> {
+        self.store.bucket(bucket).await?;
+        let malformed = |flaw: Flaw| {
+            let reason = format!("The policy is not valid: {}.", flaw.reason);
+            let text = flaw.summary.unwrap_or_else(|| reason.clone());
+            Failure::told(Code::MalformedPolicy, text, reason)
+        };
+        // Kept as plain UTF-8, which clients and all releases read.
+        let text =
+            text_encoding::decode(&text).map_err(|error| malformed(error.to_string().into()))?;
+        let text = Bytes::from(text);
+        if compact(&text).count() > POLICY_BYTES_MAX {
+            return Err(too_large(POLICY_BYTES_MAX, "without"));
+        }
+        let policy = Policy::accept(&text, Home::Bucket(bucket)).map_err(malformed)?;
+        if policy.is_public() && self.auth.public_access(bucket).await?.blocks_policy {
+            let text = "The bucket's public access block does not allow public policies.";
+            return Err(Failure::new(Code::AccessDenied, text));
+        }
+        // Nodes of earlier releases count the white space.
+        let text = if text.len() > POLICY_BYTES_MAX { compact(&text).collect() } else { text };
+        Ok(self.store.set_bucket_setting(bucket, POLICY, Some(text)).await?)
+    }
+
+    pub(crate) async fn delete_bucket_policy(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        self.store.set_bucket_setting(request.bucket(), POLICY, None).await?;
+        Ok(response::empty(StatusCode::NO_CONTENT))
+    }
+
+    pub(crate) async fn bucket_policy_status(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let bucket = request.bucket();
+        let is_public = match self.store.bucket_setting(bucket, POLICY).await? {
+            None => false,
+            // One that is not understood allows nothing.
+            Some(text) => {
+                Policy::parse(&text, Home::Bucket(bucket)).is_ok_and(|policy| policy.is_public())
+            }
+        };
+        let mut xml = Writer::s3("PolicyStatus");
+        xml.text("IsPublic", if is_public { "true" } else { "false" });
+        Ok(response::xml(xml.finish()))
+    }
+}
+
+fn too_large(bytes_max: usize, with: &str) -> Failure {
+    let text = format!("A policy may have at most {bytes_max} bytes {with} white space.");
+    Failure::new(Code::EntityTooLarge, text).with("MaxSizeAllowed", bytes_max.to_string())
+}
+
+/// Whether a document says so, and nothing else: a misspelt element must not end a policy.
+fn has_no_statements(text: &[u8]) -> bool {
+    let Ok(Json::Object(mut members)) = Json::parse(text) else { return false };
+    members.retain(|(name, _)| !matches!(name.as_str(), "Version" | "Id" | "ID"));
+    let none = [Json::Null, Json::List(Vec::new())];
+    matches!(&members[..], [(name, value)] if name == "Statement" && none.contains(value))
+}

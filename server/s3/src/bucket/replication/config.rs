@@ -1,0 +1,132 @@
+//! The stored configuration of replication: the remote targets of buckets, and membership in a site group.
+
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{Identities, Membership, RemoteTarget, Unchanged};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::rules::replication::TargetId;
+use basalt_store::{Bucket, Store};
+use basalt_wire::admin::error::{Reason, Refusal};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use serde_json::{Value, json};
+
+use crate::error::{Code, Failure};
+
+/// With it a target is asked whether it keeps versions: the incarnation of the bucket that is to be replicated.
+pub const SOURCE: HeaderName = HeaderName::from_static("x-basalt-replication-source");
+
+pub const REMOVALS_OWED: &str =
+    "Another site still has versions that were removed here; try again when it has caught up.";
+
+pub fn name_of(bucket: &str, target: TargetId) -> String {
+    format!("{bucket}/{target}")
+}
+
+/// The removal of a bucket waits for those of its versions so often, and so long each time.
+const LOOKS: u32 = 50;
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Fails if a bucket is probed as its own target, where it would appear to hold every replica.
+pub(crate) fn refuse_own_source(headers: &HeaderMap, bucket: &Bucket) -> Result<(), Failure> {
+    match headers.get(SOURCE).is_some_and(|source| *source == bucket.incarnation.0.to_string()) {
+        true => Err(Failure::new(Code::InvalidRequest, "A bucket cannot be its own target.")),
+        false => Ok(()),
+    }
+}
+
+pub struct ReplicationConfig {
+    pub store: Store,
+    pub identities: Identities,
+}
+
+impl ReplicationConfig {
+    /// Lists a bucket's targets without their secrets.
+    pub async fn targets_of(&self, bucket: &Bucket) -> Result<Vec<RemoteTarget>, Failure> {
+        let all = self.identities.list::<RemoteTarget>().await?.into_iter().map(|(_, one)| one);
+        Ok(all.filter(|target| target.source == bucket.incarnation.0).collect())
+    }
+
+    /// Returns a target with its secret.
+    pub async fn target(&self, bucket: &Bucket, id: TargetId) -> Result<RemoteTarget, Failure> {
+        let target = self.identities.read::<RemoteTarget>(&name_of(&bucket.name, id)).await?;
+        let target = target.filter(|target| target.source == bucket.incarnation.0);
+        Ok(target.ok_or(Refusal::from(Reason::RemoteTargetMissing))?)
+    }
+
+    pub async fn keep_target(
+        &self,
+        name: &str,
+        target: Option<&RemoteTarget>,
+    ) -> Result<(), Failure> {
+        match self.identities.change(name, |_| Ok::<_, Failure>(target.cloned())).await {
+            Ok(()) => Ok(()),
+            Err(Unchanged::Failed(error)) => Err(error.into()),
+            Err(Unchanged::Refused(failure)) => Err(failure),
+        }
+    }
+
+    /// Removes the targets of a bucket that was deleted or has no rules. Leftover targets have no
+    /// effect.
+    pub async fn forget_targets(&self, bucket: &str) {
+        let forget = async {
+            for (name, _) in self.identities.list::<RemoteTarget>().await? {
+                if name.split_once('/').is_some_and(|(of, _)| of == bucket) {
+                    self.keep_target(&name, None).await?;
+                }
+            }
+            Ok::<(), Failure>(())
+        };
+        if let Err(failure) = Box::pin(forget).await {
+            tracing::warn!(
+                bucket,
+                "unused replication targets could not be removed: {}",
+                failure.message
+            );
+        }
+    }
+
+    /// Also one that has ended.
+    pub async fn membership(&self) -> Result<Option<Membership>, Failure> {
+        Ok(self.identities.read(Membership::OWN).await?)
+    }
+
+    pub(crate) async fn is_site(&self) -> Result<bool, Failure> {
+        Ok(self.membership().await?.is_some_and(|own| !own.has_left))
+    }
+
+    pub async fn refuse_rules_at_site(&self) -> Result<(), Failure> {
+        let text = "Site replication manages the replication rules and targets of this \
+            deployment's buckets.";
+        if self.is_site().await? { Err(Failure::new(Code::InvalidRequest, text)) } else { Ok(()) }
+    }
+
+    /// Fails unless the bucket has its site replication rules. Called before a site may write to
+    /// it.
+    pub(crate) async fn require_rules_for_sites(&self, name: &str) -> Result<(), Failure> {
+        let rules = self.store.replication(&self.store.bucket(name).await?).await?;
+        let text =
+            "The bucket is new on this site and is not set up for site replication yet; try again.";
+        match rules.is_some_and(|rules| !rules.sites().is_empty()) {
+            true => Ok(()),
+            false => Err(Failure::new(Code::ServiceUnavailable, text)),
+        }
+    }
+
+    /// Waits for a bucket's pending deletes. Deleting the bucket would drop them, and the other
+    /// sites would keep the versions and therefore the bucket.
+    pub(crate) async fn await_removals_at_sites(&self, name: &str) -> Result<(), Failure> {
+        if !self.is_site().await? {
+            return Ok(());
+        }
+        let bucket = self.store.bucket(name).await?;
+        for _ in 0..LOOKS {
+            if !self.store.owes_removals(&bucket).await? {
+                return Ok(());
+            }
+            self.store.runtime().sleep(LOOK_INTERVAL).await;
+        }
+        Err(Failure::new(Code::BucketNotEmpty, REMOVALS_OWED))
+    }
+}

@@ -1,0 +1,163 @@
+//! The versioning of a bucket, and how versions are named in requests and answers.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::{Bucket, Exempt, VersionName, Versioning};
+use bytes::Bytes;
+use http::header::HeaderName;
+use http::{Response, StatusCode};
+use http_body::Body;
+
+use super::BucketApi;
+use super::replication::refuse_own_source;
+use crate::auth::Authorized;
+use crate::error::{Code, Failure};
+use crate::limits::timeouts::Watch;
+use crate::protocol::body::document;
+use crate::protocol::request::{Request, check_key};
+use crate::protocol::response::{self, Answer};
+use crate::xml::{self, Element, Writer, malformed};
+
+pub const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
+pub(crate) const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-delete-marker");
+
+const EXCLUDED_PREFIXES_MAX: usize = 10;
+
+impl BucketApi {
+    pub(crate) async fn get_bucket_versioning(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let bucket = self.store.bucket(request.bucket()).await?;
+        refuse_own_source(&request.headers, &bucket)?;
+        Ok(response::xml(configuration(&bucket)))
+    }
+
+    pub(crate) async fn put_bucket_versioning<B: Body<Data = Bytes> + Unpin>(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+        body: &mut B,
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
+        let names_device = request.headers.contains_key("x-amz-mfa");
+        let (versioning, exempt) = parse(&document(request, authorized, body, watch).await?)?;
+        if names_device {
+            return Err(no_mfa());
+        }
+        self.store.set_versioning(request.bucket(), versioning, exempt).await?;
+        Ok(response::empty(StatusCode::OK))
+    }
+}
+
+/// The document that says how a bucket keeps versions.
+pub fn configuration(bucket: &Bucket) -> String {
+    let mut xml = Writer::s3("VersioningConfiguration");
+    match bucket.versioning {
+        Versioning::Unset => {}
+        Versioning::Enabled => xml.text("Status", "Enabled"),
+        Versioning::Suspended => xml.text("Status", "Suspended"),
+    }
+    if bucket.exempt.folders {
+        xml.flag("ExcludeFolders", true);
+    }
+    for prefix in &bucket.exempt.prefixes {
+        xml.element("ExcludedPrefixes", |xml| xml.text("Prefix", prefix));
+    }
+    xml.finish()
+}
+
+pub fn parse(document: &[u8]) -> Result<(Versioning, Exempt), Failure> {
+    let root = xml::parse(document, "VersioningConfiguration")?;
+    let mfa = root.word("MfaDelete")?.or(root.word("MFADelete")?);
+    match mfa {
+        None | Some("Disabled") => {}
+        Some("Enabled") => return Err(no_mfa()),
+        Some(_) => return Err(malformed("MfaDelete must be Enabled or Disabled")),
+    }
+    let exempt = exempt(&root)?;
+    match root.child_text("Status").map(str::trim) {
+        Some("Enabled") => Ok((Versioning::Enabled, exempt)),
+        Some("Suspended") if exempt == Exempt::default() => Ok((Versioning::Suspended, exempt)),
+        Some("Suspended") => {
+            let text = "ExcludedPrefixes and ExcludeFolders need a Status of Enabled.";
+            Err(Failure::new(Code::IllegalVersioningConfiguration, text))
+        }
+        Some(_) => Err(malformed("Status must be Enabled or Suspended")),
+        None => {
+            let text = "The Versioning element must be specified.";
+            Err(Failure::new(Code::IllegalVersioningConfiguration, text))
+        }
+    }
+}
+
+/// MinIO's extension: keys whose versions are not kept.
+fn exempt(root: &Element) -> Result<Exempt, Failure> {
+    let folders = root.flag("ExcludeFolders")?.unwrap_or(false);
+    let mut prefixes = Vec::new();
+    for excluded in root.all("ExcludedPrefixes") {
+        for prefix in excluded.all("Prefix") {
+            check_key(prefix.text.as_bytes())?;
+            if prefix.text.is_empty() || prefixes.len() == EXCLUDED_PREFIXES_MAX {
+                return Err(malformed("it may exclude up to 10 prefixes, none of them empty"));
+            }
+            prefixes.push(prefix.text.clone());
+        }
+    }
+    Ok(Exempt { folders, prefixes })
+}
+
+fn no_mfa() -> Failure {
+    Failure::not_implemented("MFA delete (MfaDelete)")
+}
+
+/// The version that the request asks for.
+pub(crate) fn version_asked(request: &Request) -> Result<Option<VersionName>, Failure> {
+    request.parameter("versionId").map(parse_name).transpose()
+}
+
+pub(crate) fn parse_name(text: &str) -> Result<VersionName, Failure> {
+    VersionName::parse(text)
+        .ok_or_else(|| Failure::argument("versionId", text, "Invalid version id specified"))
+}
+
+/// Names the version that an answer is about, where versions are kept.
+pub(crate) fn set_version<B>(answer: &mut Response<B>, version: Option<VersionName>) {
+    if let Some(version) = version {
+        response::set(answer, VERSION_ID, &version.to_string());
+    }
+}
+
+/// Like [`set_version`] for a write response, in which S3 omits the null version's ID.
+pub(crate) fn set_written_version<B>(answer: &mut Response<B>, version: Option<VersionName>) {
+    set_version(answer, version.filter(|version| *version != VersionName::Null));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_configuration_has_one_of_two_states() {
+        let of = |inner: &str| {
+            let document = format!("<VersioningConfiguration>{inner}</VersioningConfiguration>");
+            parse(document.as_bytes()).map(|(state, _)| state).map_err(|failure| failure.code)
+        };
+        assert_eq!(of("<Status>Enabled</Status>"), Ok(Versioning::Enabled));
+        let both = "<MfaDelete>Disabled</MfaDelete><Status>Suspended</Status>";
+        assert_eq!(of(both), Ok(Versioning::Suspended));
+        assert_eq!(of(""), Err(Code::IllegalVersioningConfiguration));
+        assert_eq!(of("<Status>enabled</Status>"), Err(Code::MalformedXml));
+        assert_eq!(of("<Other/>"), Err(Code::IllegalVersioningConfiguration));
+        let none = "<Status>Enabled</Status><ExcludeFolders>false</ExcludeFolders>";
+        assert_eq!(of(none), Ok(Versioning::Enabled));
+        let excluded = "<ExcludedPrefixes><Prefix>tmp/</Prefix></ExcludedPrefixes>";
+        assert_eq!(of(&format!("{none}{}", excluded.repeat(10))), Ok(Versioning::Enabled));
+        assert_eq!(of(&format!("{none}{}", excluded.repeat(11))), Err(Code::MalformedXml));
+        let suspended = format!("<Status>Suspended</Status>{excluded}");
+        assert_eq!(of(&suspended), Err(Code::IllegalVersioningConfiguration));
+        let mfa = "<Status>Enabled</Status><MfaDelete>Enabled</MfaDelete>";
+        assert_eq!(of(mfa), Err(Code::NotImplemented));
+    }
+}

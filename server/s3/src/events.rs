@@ -1,0 +1,273 @@
+//! Generates event notifications and passes them to targets and listeners.
+//!
+//! A request loads its bucket's rules before it acts, so publishing an event never waits or fails.
+//! Without targets and listeners, events cost no reads or allocations.
+
+mod configuration;
+pub mod listening;
+mod rules;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_notify::events::{Cause, Event, Kind, Listeners, Version};
+use basalt_notify::subscription::Look;
+use basalt_notify::webhook::Webhooks;
+use basalt_settings::Settings;
+use basalt_store::{Deleted, Deletion, Store, VersionName, Written};
+use http::HeaderMap;
+
+use crate::auth::{Authorizer, Identity};
+use crate::error::{Code, Failure};
+use crate::protocol::endpoint::Endpoint;
+use crate::protocol::operation::Operation;
+use crate::protocol::request::Request;
+use configuration::Remembered;
+use rules::Rules;
+
+pub(super) use listening::Signed;
+
+/// By this receivers of MinIO's events know that a lifecycle rule was the cause.
+const AGENT_OF_EXPIRY: &str = "Internal: [ILM-Expiry]";
+
+/// The event notification state of one core.
+pub struct Notifier {
+    store: Store,
+    auth: Rc<Authorizer>,
+    endpoint: Rc<Endpoint>,
+    settings: Settings,
+    look: Look,
+    pub targets: Webhooks,
+    pub listeners: Rc<Listeners>,
+    /// By bucket.
+    rules: RefCell<BTreeMap<String, Remembered>>,
+    sequencer: Cell<u64>,
+    /// Each listener that this core answers has a clone.
+    listening: Rc<()>,
+    node: String,
+}
+
+impl Notifier {
+    pub fn new(
+        auth: Rc<Authorizer>,
+        endpoint: Rc<Endpoint>,
+        settings: Settings,
+        look: Look,
+        targets: Webhooks,
+        node: String,
+    ) -> Self {
+        let (listeners, rules, sequencer, listening) = Default::default();
+        Self {
+            store: auth.store.clone(),
+            auth,
+            endpoint,
+            settings,
+            look,
+            targets,
+            listeners,
+            rules,
+            sequencer,
+            listening,
+            node,
+        }
+    }
+}
+
+/// The sender and rules that a request keeps for publishing its events.
+#[derive(Default)]
+pub struct Occasion {
+    /// The id of the request, who sent it, and from where.
+    sender: Option<(u64, Identity, IpAddr)>,
+    /// `None` while no target is set.
+    rules: Option<Rc<Rules>>,
+}
+
+impl Occasion {
+    pub fn new(request_id: u64, identity: Identity, peer: IpAddr) -> Self {
+        Self { sender: Some((request_id, identity, peer)), rules: None }
+    }
+}
+
+/// What happened, in which bucket, to which key.
+type What<'a> = (Kind, &'a str, &'a [u8]);
+
+impl Notifier {
+    /// Whether [`Self::learn_rules`] has anything to do for a request.
+    pub(crate) fn needs_rules(&self, request: &Request) -> bool {
+        use Operation as O;
+        let has_targets = self.targets.are_there();
+        let may_have_targets = has_targets || self.settings.are_unread();
+        match request.operation {
+            // These can do without the drives that have the settings, and wait for them only at a start.
+            O::GetObject | O::HeadObject => has_targets,
+            O::DeleteObjects | O::DeleteBucket => may_have_targets,
+            _ => may_have_targets && request.target.key.is_some(),
+        }
+    }
+
+    pub(crate) async fn learn_rules(
+        self: &Rc<Self>,
+        occasion: &mut Occasion,
+        bucket: &str,
+    ) -> Result<(), Failure> {
+        self.settings.await_first_look().await;
+        if self.targets.are_there() {
+            occasion.rules = match Box::pin(self.recent_rules(bucket)).await {
+                // The operation reports that, once it is authorised.
+                Err(failure) if failure.code == Code::NoSuchBucket => None,
+                rules => Some(rules?),
+            };
+        }
+        Ok(())
+    }
+
+    /// Publishes an event for the request's object or bucket.
+    pub fn announce(&self, request: &Request, kind: Kind, version: impl FnOnce() -> Version) {
+        self.announce_of((&request.occasion, &request.headers), what(request, kind), version);
+    }
+
+    pub fn announce_of(
+        &self,
+        (occasion, headers): (&Occasion, &HeaderMap),
+        what: What<'_>,
+        version: impl FnOnce() -> Version,
+    ) {
+        if self.is_wanted(occasion, what) {
+            self.send_event(occasion, what, version(), self.cause(occasion, headers));
+        }
+    }
+
+    pub(crate) fn announce_deletion(
+        &self,
+        request: &Request,
+        deletion: &Deletion,
+        deleted: Deleted,
+    ) {
+        if deleted.was_absent {
+            return;
+        }
+        let what = (Kind::of_deletion(deletion, deleted), request.bucket(), &deletion.key[..]);
+        let version = || Version::named(deleted.version);
+        self.announce_of((&request.occasion, &request.headers), what, version);
+    }
+
+    /// Publishes an event for a version that the request has not read. If it is unreadable, the
+    /// event carries only its name.
+    pub(crate) async fn announce_unread(
+        &self,
+        request: &Request,
+        kind: Kind,
+        name: Option<VersionName>,
+    ) {
+        if self.is_wanted(&request.occasion, what(request, kind)) {
+            let info = Box::pin(self.store.head(request.bucket(), request.key(), name)).await;
+            self.announce(request, kind, || {
+                info.as_ref().map_or(Version::named(name), Version::read)
+            });
+        }
+    }
+
+    /// Publishes a completed multipart upload, with its metadata unless the object was already
+    /// replaced.
+    pub(crate) async fn announce_completion(&self, request: &Request, written: &Written) {
+        let kind = Kind::CompleteUpload;
+        if self.is_wanted(&request.occasion, what(request, kind)) {
+            let info = self.store.head(request.bucket(), request.key(), written.name);
+            let info = Box::pin(info).await.ok().filter(|info| info.etag == written.etag);
+            let metadata = info.map(|info| info.metadata).unwrap_or_default();
+            self.announce(request, kind, || Version::written(written, metadata));
+        }
+    }
+
+    /// Publishes a deletion by a lifecycle rule.
+    pub async fn announce_expiry(
+        self: &Rc<Self>,
+        bucket: &str,
+        deletion: &Deletion,
+        deleted: Deleted,
+    ) {
+        let mut occasion = Occasion::default();
+        if let Err(failure) = self.learn_rules(&mut occasion, bucket).await {
+            tracing::warn!(
+                bucket,
+                "lifecycle expiration event not sent to notification targets: {}",
+                failure.message
+            );
+        }
+        let what = (Kind::of_deletion(deletion, deleted), bucket, &deletion.key[..]);
+        if self.is_wanted(&occasion, what) {
+            let host = self.node.clone();
+            let cause = Cause { host, agent: AGENT_OF_EXPIRY, ..Cause::default() };
+            self.send_event(&occasion, what, Version::named(deleted.version), cause);
+        }
+    }
+
+    pub(crate) fn is_wanted(&self, occasion: &Occasion, (kind, bucket, key): What<'_>) -> bool {
+        let listeners = &self.listeners;
+        let has_target =
+            |rules: &Rules| !rules.targets(kind, &String::from_utf8_lossy(key)).is_empty();
+        (listeners.are_there() && listeners.want(self.store.runtime().now(), kind, bucket))
+            || occasion.rules.as_deref().is_some_and(has_target)
+    }
+
+    fn cause<'a>(&'a self, occasion: &'a Occasion, headers: &'a HeaderMap) -> Cause<'a> {
+        let Some((request_id, identity, peer)) = &occasion.sender else { return Cause::default() };
+        let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        Cause {
+            user: match identity {
+                Identity::Root => self.auth.identities.root(),
+                Identity::User(subject) => &subject.name,
+                Identity::Anonymous => "",
+            },
+            host: peer.to_canonical().to_string(),
+            agent: header("user-agent").unwrap_or_default(),
+            request_id: format!("{request_id:016X}"),
+            // Receivers fetch objects from there, so no client has a say in it.
+            endpoint: match self.endpoint.public_url() {
+                Some(url) => url.to_owned(),
+                None => format!("{}://{}", self.endpoint.scheme, self.node),
+            },
+            range: header("range"),
+        }
+    }
+
+    fn send_event(
+        &self,
+        occasion: &Occasion,
+        (kind, bucket, key): What<'_>,
+        version: Version,
+        cause: Cause<'_>,
+    ) {
+        let Self { targets, listeners, sequencer, .. } = self;
+        let (now, at_ms) = (self.store.runtime().now(), self.store.runtime().wall().0);
+        // In nanoseconds, as MinIO's are.
+        sequencer.set((sequencer.get() + 1).max(at_ms * 1_000_000));
+        let (key, region) = (String::from_utf8_lossy(key), self.auth.region());
+        let event = Event {
+            kind,
+            bucket,
+            key: &key,
+            version,
+            cause,
+            at_ms,
+            sequencer: sequencer.get(),
+            region: region.as_deref().unwrap_or_default(),
+            deployment: self.store.deployment(),
+            host_id: &self.endpoint.host_id,
+        };
+        if listeners.want(now, kind, bucket) {
+            listeners.keep(now, &event);
+        }
+        for target in occasion.rules.iter().flat_map(|rules| rules.targets(kind, &key)) {
+            targets.send_to(target, event.document());
+        }
+    }
+}
+
+fn what(request: &Request, kind: Kind) -> What<'_> {
+    (kind, request.bucket(), request.target.key.as_deref().unwrap_or_default())
+}

@@ -1,0 +1,166 @@
+//! Stores, returns and caches a bucket's notification rules.
+//!
+//! Each core caches rules for [`FRESH`]. A change waits that long before it returns, so it is then
+//! in force everywhere.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::bucket::SYSTEM_SET;
+use bytes::Bytes;
+use futures_channel::oneshot;
+use futures_util::future::{FutureExt, Shared};
+use http::StatusCode;
+use http_body::Body;
+
+use super::Notifier;
+use super::rules::Rules;
+use crate::auth::Authorized;
+use crate::error::Failure;
+use crate::limits::timeouts::Watch;
+use crate::protocol::body::document;
+use crate::protocol::request::Request;
+use crate::protocol::response::{self, Answer};
+
+/// The setting of a bucket that holds them.
+const SETTING: &str = "notification";
+const FRESH: Duration = Duration::from_millis(500);
+const BUCKETS_REMEMBERED_MAX: usize = 10_000;
+/// For so long after a read has failed nobody waits for the next, who has rules to go by.
+const FAILING: Duration = Duration::from_secs(10);
+
+/// One core's cached rules for a bucket.
+#[derive(Clone)]
+pub(super) struct Remembered {
+    /// When the last read began. All who come while that is fresh share its answer.
+    asked: Moment,
+    answer: Shared<oneshot::Receiver<basalt_store::Result<Rc<Rules>>>>,
+    last: Option<Rc<Rules>>,
+    failed: Option<Moment>,
+}
+
+impl Notifier {
+    pub(crate) async fn get_notification(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        Ok(response::xml(self.notification(request.bucket()).await?))
+    }
+
+    pub(crate) async fn put_notification<B: Body<Data = Bytes> + Unpin>(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+        body: &mut B,
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
+        let document = document(request, authorized, body, watch).await?;
+        self.set_notification(request.bucket(), &document).await?;
+        Ok(response::empty(StatusCode::OK))
+    }
+
+    /// Returns the configuration without rules whose target no longer exists. Clients write back
+    /// what they read, and those rules would be rejected.
+    pub async fn notification(&self, bucket: &str) -> basalt_store::Result<String> {
+        let mut rules = self.kept_rules(bucket).await?;
+        if !rules.is_empty() {
+            self.require_targets().await?;
+        }
+        rules.retain(|target| self.targets.have(target));
+        Ok(rules.document(self.auth.region().as_deref().unwrap_or_default()))
+    }
+
+    pub async fn set_notification(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
+        let before = self.store.bucket_setting(bucket, SETTING).await?;
+        self.require_targets().await?;
+        let is_target = |target: &str| self.targets.have(target);
+        let rules = Rules::parse(document, self.auth.region().as_deref(), &is_target)?;
+        let kept = (!rules.is_empty()).then(|| Bytes::from(rules.document("")));
+        if kept.is_none() && before.is_none() {
+            return Ok(());
+        }
+        self.store.require_all_upgraded("an event notification rule").await?;
+        self.store.set_bucket_setting(bucket, SETTING, kept).await?;
+        self.store.runtime().sleep(FRESH).await;
+        Ok(())
+    }
+
+    /// Fails while this core does not know the stored targets.
+    async fn require_targets(&self) -> basalt_store::Result<()> {
+        self.settings.await_first_look().await;
+        let (set, action) = (SYSTEM_SET, "read the notification targets");
+        match self.settings.are_unread() {
+            true => Err(basalt_store::Error::Unavailable { set, action, short_by: 1 }),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the bucket's rules, or the last known rules while the drives cannot be read.
+    pub async fn recent_rules(self: &Rc<Self>, bucket: &str) -> Result<Rc<Rules>, Failure> {
+        let now = self.store.runtime().now();
+        let known = self.rules.borrow().get(bucket).cloned();
+        let Remembered { answer, last, failed, .. } = match known {
+            Some(known) if now.since(known.asked) < FRESH => known,
+            known => self.ask_for_rules(bucket, known),
+        };
+        match last {
+            Some(last) if failed.is_some_and(|failed| now.since(failed) < FAILING) => Ok(last),
+            last => {
+                let answer = answer.await.unwrap_or(Err(basalt_store::Error::Busy));
+                Ok(answer.or_else(|error| last.ok_or(error))?)
+            }
+        }
+    }
+
+    fn ask_for_rules(self: &Rc<Self>, bucket: &str, before: Option<Remembered>) -> Remembered {
+        let (sender, receiver) = oneshot::channel();
+        let (last, failed) = before.map(|before| (before.last, before.failed)).unwrap_or_default();
+        let known = Remembered {
+            asked: self.store.runtime().now(),
+            answer: receiver.shared(),
+            last,
+            failed,
+        };
+        let mut all = self.rules.borrow_mut();
+        if all.len() >= BUCKETS_REMEMBERED_MAX {
+            all.clear();
+        }
+        all.insert(bucket.to_owned(), known.clone());
+        let (server, bucket) = (self.clone(), bucket.to_owned());
+        self.store.runtime().spawn(async move {
+            let answer = match server.kept_rules(&bucket).await {
+                // The operation says so, in its own way.
+                Err(basalt_store::Error::NoSuchBucket) => Ok(Rc::default()),
+                answer => answer.map(Rc::new),
+            };
+            if let Some(known) = server.rules.borrow_mut().get_mut(&bucket) {
+                known.failed = answer.is_err().then(|| server.store.runtime().now());
+                known.last = answer.clone().ok().or(known.last.take());
+            }
+            // All who asked may have gone.
+            let _ = sender.send(answer);
+        });
+        known
+    }
+
+    /// Waits for a deleted bucket's cached rules to expire, so that a new bucket of that name does
+    /// not use them.
+    pub(crate) async fn outlast_rules(&self, request: &Request) {
+        if request.occasion.rules.as_ref().is_some_and(|rules| !rules.is_empty()) {
+            self.store.runtime().sleep(FRESH).await;
+        }
+    }
+
+    async fn kept_rules(&self, bucket: &str) -> basalt_store::Result<Rules> {
+        let kept = self.store.bucket_setting(bucket, SETTING).await?;
+        let Some(kept) = kept else { return Ok(Rules::default()) };
+        Ok(Rules::parse(&kept, None, &|_| true).unwrap_or_else(|failure| {
+            let reason = failure.message;
+            tracing::error!(bucket, %reason, "stored notification rules cannot be parsed and are ignored; set them again");
+            Rules::default()
+        }))
+    }
+}

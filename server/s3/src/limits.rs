@@ -1,0 +1,6 @@
+//! Bounds on the memory, time and concurrency of requests.
+
+pub mod memory;
+pub mod spool;
+pub mod throttle;
+pub mod timeouts;

@@ -1,0 +1,323 @@
+//! Enforces connection timeouts, so that an idle, stalled or very slow client cannot hold a
+//! connection indefinitely.
+//!
+//! Each wait records its start and ends on progress. One timer per connection checks the earliest
+//! deadline. Time spent by the server does not count. Request and response bodies have a time
+//! allowance that each byte replenishes at the minimum transfer rate, so a slower transfer times
+//! out. Unsent response bytes occupy memory: a paused reader stays connected until other requests
+//! need it.
+
+use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_store::error::SourceError;
+
+use super::memory::Account;
+use crate::error::Failure;
+
+/// The shortest time between two looks at the deadlines.
+const REST_MIN: Duration = Duration::from_millis(500);
+/// What is left of an answer is kept again after this, while the peer pauses.
+const KEEP_AGAIN: Duration = Duration::from_secs(5);
+/// A body may not arrive, and an answer not be taken, more slowly than this for long.
+const BYTES_PER_SECOND_MIN: u64 = 1024;
+
+/// How long a connection may wait for its peer.
+#[derive(Clone, Copy, Debug)]
+pub struct Patience {
+    /// Between two requests.
+    pub idle: Duration,
+    /// From the first byte of a head to its last.
+    pub head: Duration,
+    /// For the next bytes of a body, after it came at the least rate so far.
+    pub body: Duration,
+    /// For the peer to take bytes of an answer, after it took them at the least rate so far.
+    pub write: Duration,
+    /// The same, while nobody else needs the memory that the answer takes.
+    pub pause: Duration,
+    /// For the peer to close, after an answer that came before the end of its request.
+    pub linger: Duration,
+}
+
+impl Default for Patience {
+    fn default() -> Self {
+        Self {
+            idle: Duration::from_secs(90),
+            head: Duration::from_secs(20),
+            body: Duration::from_secs(60),
+            write: Duration::from_secs(60),
+            pause: Duration::from_secs(3600),
+            linger: Duration::from_secs(10),
+        }
+    }
+}
+
+impl Patience {
+    /// Short timeouts for a connection that is only sent a rejection.
+    pub fn of_the_turned_away() -> Self {
+        let short = Duration::from_secs(5);
+        Self { idle: short, head: short, body: short, write: short, pause: short, linger: short }
+    }
+}
+
+/// What to do when a deadline has passed.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Progress was made since; look again later.
+    Wait,
+    /// The request is told by its body; the connection lives until it is answered.
+    BodyTimedOut,
+    /// The peer has not taken its answer for long; what that holds is for others, if they need it.
+    Paused,
+    Close,
+}
+
+pub struct Watch {
+    runtime: RuntimeHandle,
+    patience: Patience,
+    /// `None` on a connection whose requests are not served.
+    memory: Option<Account>,
+    idle_since: Cell<Option<Moment>>,
+    head_since: Cell<Option<Moment>>,
+    body_since: Cell<Option<Moment>>,
+    /// What is left of the patience for this body.
+    body_patience: Cell<Duration>,
+    write_since: Cell<Option<Moment>>,
+    /// What is left of the patience for this answer.
+    write_patience: Cell<Duration>,
+    /// Has drives keep the rest of the answer, which was called last at that time.
+    keeper: RefCell<Option<Box<dyn Fn()>>>,
+    kept: Cell<Moment>,
+    /// The peer may still be sending what nobody will read.
+    has_rest: Cell<bool>,
+    linger_since: Cell<Option<Moment>>,
+    /// The server stops: no answer goes on for ever.
+    is_stopping: Cell<bool>,
+    body_waker: Cell<Option<Waker>>,
+    body_timed_out: Cell<bool>,
+}
+
+impl Watch {
+    pub fn new(runtime: RuntimeHandle, patience: Patience) -> Self {
+        let idle_since = Cell::new(Some(runtime.now()));
+        Self {
+            patience,
+            memory: None,
+            idle_since,
+            head_since: Cell::new(None),
+            body_since: Cell::new(None),
+            body_patience: Cell::new(patience.body),
+            write_since: Cell::new(None),
+            write_patience: Cell::new(patience.write),
+            keeper: RefCell::new(None),
+            kept: Cell::new(runtime.now()),
+            has_rest: Cell::new(false),
+            linger_since: Cell::new(None),
+            is_stopping: Cell::new(false),
+            body_waker: Cell::new(None),
+            body_timed_out: Cell::new(false),
+            runtime,
+        }
+    }
+
+    /// The connection's requests count against `memory`.
+    pub fn with_memory(self, memory: Account) -> Self {
+        Self { memory: Some(memory), ..self }
+    }
+
+    /// Waits until the current request may hold `bytes` in total.
+    pub(crate) async fn reserve(&self, bytes: u64) -> Result<(), Failure> {
+        match &self.memory {
+            Some(memory) => memory.reserve(bytes, &self.runtime).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The request that begins counts for this address, until it is authenticated.
+    pub fn comes_from(&self, address: IpAddr) {
+        if let Some(memory) = &self.memory {
+            memory.begin(address);
+        }
+    }
+
+    /// The current request has a valid signature of `user`.
+    pub fn authenticated(&self, user: &str) {
+        if let Some(memory) = &self.memory {
+            memory.authenticate(user);
+        }
+    }
+
+    /// Whether the current request could reserve `bytes` at once, and leave half of what it may take to others.
+    pub(crate) fn has_plenty(&self, bytes: u64) -> bool {
+        self.memory.as_ref().is_none_or(|memory| memory.has_plenty(bytes))
+    }
+
+    pub fn memory(&self) -> Option<&Account> {
+        self.memory.as_ref()
+    }
+
+    /// All that was written has left the process.
+    pub fn flushed(&self) {
+        if let (Some(memory), Some(_)) = (&self.memory, self.idle_since.get()) {
+            memory.release();
+        }
+    }
+
+    /// Bytes arrived. Between two requests they begin a head.
+    pub fn read_progress(&self) {
+        if self.idle_since.take().is_some() {
+            self.head_since.set(Some(self.runtime.now()));
+        }
+    }
+
+    pub fn request_begins(&self) {
+        self.idle_since.set(None);
+        self.head_since.set(None);
+        self.body_patience.set(self.patience.body);
+        self.write_patience.set(self.patience.write);
+    }
+
+    pub(crate) fn answer_begins(&self, keeper: Option<Box<dyn Fn()>>) {
+        self.keeper.replace(keeper);
+    }
+
+    /// Periodically renews the hold on the remaining response data while the client is not reading.
+    pub fn keep_answer(&self) {
+        let now = self.runtime.now();
+        if self.write_since.get().is_some()
+            && now.since(self.kept.get()) >= KEEP_AGAIN
+            && let Some(keep) = &*self.keeper.borrow()
+        {
+            self.kept.set(now);
+            keep();
+        }
+    }
+
+    pub fn request_ends(&self) {
+        self.keeper.replace(None);
+        self.idle_since.set(Some(self.runtime.now()));
+    }
+
+    /// The request is answered before all of it came, and is the last of its connection.
+    pub fn leaves_rest(&self) {
+        self.has_rest.set(true);
+    }
+
+    /// Ends open-ended streaming responses.
+    pub fn ends_endless(&self) {
+        self.is_stopping.set(true);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.get()
+    }
+
+    /// Marks the end of output. Returns whether the client may still be sending, in which case the
+    /// server waits for it to close.
+    pub fn lingers(&self) -> bool {
+        let lingers = self.has_rest.get() || self.head_since.get().is_some();
+        if lingers && self.linger_since.get().is_none() {
+            self.linger_since.set(Some(self.runtime.now()));
+        }
+        lingers
+    }
+
+    pub fn write_waits(&self) {
+        if self.write_since.get().is_none() {
+            self.write_since.set(Some(self.runtime.now()));
+        }
+    }
+
+    /// The peer took bytes, or nothing is left that it could take.
+    pub fn write_progress(&self, bytes: usize) {
+        let waited = self.write_since.take().map(|since| self.runtime.now().since(since));
+        let left = self.write_patience.get().saturating_sub(waited.unwrap_or_default());
+        self.write_patience.set(restored(left, bytes).min(self.patience.write));
+        if waited.is_some() && self.idle_since.get().is_some() {
+            self.idle_since.set(Some(self.runtime.now()));
+        }
+    }
+
+    /// Polls for bytes of the body, and fails once they did not come in time.
+    pub fn poll_body<T>(
+        &self,
+        task: &mut Context<'_>,
+        poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<Result<T, SourceError>> {
+        match poll(task) {
+            Poll::Ready(value) => {
+                if let Some(since) = self.body_since.take() {
+                    let waited = self.runtime.now().since(since);
+                    self.body_patience.set(self.body_patience.get().saturating_sub(waited));
+                }
+                Poll::Ready(Ok(value))
+            }
+            Poll::Pending if self.body_timed_out.get() => Poll::Ready(Err(SourceError::TimedOut)),
+            Poll::Pending => {
+                if self.body_since.get().is_none() {
+                    self.body_since.set(Some(self.runtime.now()));
+                }
+                self.body_waker.set(Some(task.waker().clone()));
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Bytes of the body arrived.
+    pub fn body_progress(&self, bytes: usize) {
+        let patience = restored(self.body_patience.get(), bytes);
+        self.body_patience.set(patience.min(self.patience.body));
+    }
+
+    /// How long until the earliest deadline could pass.
+    pub fn rest(&self) -> Duration {
+        let now = self.runtime.now();
+        let rests = self.waits().map(|(since, patience)| {
+            since.map_or(patience, |since| patience.saturating_sub(now.since(since)))
+        });
+        // Never much less than a second: a deadline that passes a little late costs nothing.
+        rests.into_iter().min().expect("there are five").max(REST_MIN)
+    }
+
+    pub fn verdict(&self) -> Verdict {
+        let now = self.runtime.now();
+        let [idle, head, body, write, linger] = self
+            .waits()
+            .map(|(since, patience)| since.is_some_and(|since| now.since(since) >= patience));
+        let takes_nothing = self.write_since.get().map(|since| now.since(since));
+        let is_gone = takes_nothing.is_some_and(|pause| pause >= self.patience.pause);
+        // Who has not taken the end of the last answer yet is not idle.
+        if (idle && takes_nothing.is_none()) || head || linger || is_gone {
+            return Verdict::Close;
+        }
+        if body {
+            self.body_since.set(None);
+            self.body_timed_out.set(true);
+            if let Some(waker) = self.body_waker.take() {
+                waker.wake();
+            }
+            return Verdict::BodyTimedOut;
+        }
+        if write { Verdict::Paused } else { Verdict::Wait }
+    }
+
+    fn waits(&self) -> [(Option<Moment>, Duration); 5] {
+        [
+            (self.idle_since.get(), self.patience.idle),
+            (self.head_since.get(), self.patience.head),
+            (self.body_since.get(), self.body_patience.get()),
+            (self.write_since.get(), self.write_patience.get()),
+            (self.linger_since.get(), self.patience.linger),
+        ]
+    }
+}
+
+/// What is left of a patience after `bytes` came through.
+fn restored(left: Duration, bytes: usize) -> Duration {
+    let micros = (bytes as u64).saturating_mul(1_000_000) / BYTES_PER_SECOND_MIN;
+    left.saturating_add(Duration::from_micros(micros))
+}

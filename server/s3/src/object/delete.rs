@@ -1,0 +1,267 @@
+//! Handles DeleteObjects, with up to 1,000 keys and one result per key, and force deletes of a
+//! whole bucket or prefix.
+
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::{Condition, Deleted, Deletion, Error};
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::Body;
+
+use super::ObjectApi;
+use crate::auth::{Admitted, Asker, DECISIONS_AT_ONCE, DELETE, GET, Need};
+use crate::bucket::versioning::parse_name;
+use crate::error::{Code, Failure};
+use crate::limits::timeouts::Watch;
+use crate::protocol::attributes::unquoted;
+use crate::protocol::body::{Checksums, Expected, RequestBody};
+use crate::protocol::incoming::Incoming;
+use crate::protocol::request::{Request, check_key};
+use crate::protocol::response::{self, Answer};
+use crate::xml::{self, Element, Writer, malformed};
+
+const KEYS_MAX: usize = 1000;
+/// Enough for that many longest keys with every byte escaped, each with a version and an ETag.
+const DOCUMENT_BYTES_MAX: usize = 8 << 20;
+
+pub(crate) const FORCE: &str = "x-minio-force-delete";
+
+/// Whether MinIO's force-delete header requests deletion of everything in the bucket or prefix.
+pub(crate) fn is_forced(headers: &HeaderMap) -> Result<bool, Failure> {
+    let Some(value) = headers.get(FORCE) else { return Ok(false) };
+    match value.as_bytes() {
+        b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True" => Ok(true),
+        b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False" => Ok(false),
+        _ => Err(Failure::new(Code::InvalidRequest, "x-minio-force-delete must be true or false.")),
+    }
+}
+
+/// The parsed body of DeleteObjects.
+#[derive(Debug, PartialEq, Eq)]
+struct Deletions {
+    quiet: bool,
+    entries: Vec<Entry>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Entry {
+    key: String,
+    version: Option<String>,
+    /// What is to be deleted, or why it cannot be.
+    deletion: Result<Deletion, Failure>,
+}
+
+impl ObjectApi {
+    pub(crate) async fn delete_objects(
+        &self,
+        request: &Request,
+        admitted: Admitted,
+        body: &mut Incoming<'_>,
+        watch: &Watch,
+    ) -> Result<Answer, Failure> {
+        let Admitted { asker, payload } = admitted;
+        asker.check_hope()?;
+        let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
+        if !expected.is_checked() {
+            let text = "The request lacks Content-MD5 or an x-amz-checksum of its body.";
+            return Err(Failure::new(Code::InvalidRequest, text));
+        }
+        let too_long = || xml::too_long(DOCUMENT_BYTES_MAX);
+        let document = RequestBody::new(body, watch, expected);
+        let document = document.document_within(DOCUMENT_BYTES_MAX, too_long).await?;
+        let mut deletions = Deletions::parse(&document)?;
+        for (index, entry) in deletions.entries.iter_mut().enumerate() {
+            if index % DECISIONS_AT_ONCE == DECISIONS_AT_ONCE - 1 && !asker.is_root() {
+                self.store.runtime().sleep(Duration::ZERO).await;
+            }
+            entry.allow(self.check_entry(&asker, request.bucket(), entry).await);
+            if let Ok(deletion) = &mut entry.deletion {
+                let version = entry.version.as_deref();
+                deletion.may_govern =
+                    self.may_govern(request, &asker, &deletion.key, version).await;
+            }
+        }
+        if let Some(traced) = body.flight.traced() {
+            // Strangers do not fill the queue of audits with long documents.
+            let (allowed, refused): (Vec<_>, Vec<_>) =
+                deletions.entries.iter().partition(|entry| entry.deletion.is_ok());
+            for entry in allowed.iter().chain(refused.first()) {
+                traced.names(&entry.key, entry.version.as_deref());
+            }
+        }
+        let outcomes = self.delete_entries(request, &asker, &deletions.entries).await?;
+        Ok(response::xml(deletions.answer(&outcomes)))
+    }
+
+    /// Each entry is a deletion of its own, and one with a condition a look at the object as well.
+    async fn check_entry(&self, asker: &Asker, bucket: &str, entry: &Entry) -> Result<(), Failure> {
+        let (key, version) = (entry.key.as_bytes(), entry.version.as_deref());
+        self.auth.check(asker, &Need::of_version(DELETE, bucket, key, version)).await?;
+        if !entry.is_unconditional() {
+            self.auth.check(asker, &Need::of_version(GET, bucket, key, version)).await?;
+        }
+        Ok(())
+    }
+
+    /// One outcome for each entry, in order.
+    async fn delete_entries(
+        &self,
+        request: &Request,
+        asker: &Asker,
+        entries: &[Entry],
+    ) -> Result<Vec<Result<Deleted, Failure>>, Failure> {
+        let valid: Vec<Deletion> =
+            entries.iter().filter_map(|entry| entry.deletion.clone().ok()).collect();
+        let removed =
+            |deletion: &_, deleted| self.events.announce_deletion(request, deletion, deleted);
+        // A sender who may delete none of the keys does not learn whether the bucket exists.
+        let mut done = match valid.is_empty() && !asker.is_root() {
+            true => Vec::new().into_iter(),
+            false => self.store.delete_many(request.bucket(), &valid, &removed).await?.into_iter(),
+        };
+        let outcome = |entry: &Entry| {
+            let deletion = entry.deletion.clone()?;
+            match done.next().expect("one for each valid entry") {
+                // Nothing to delete is a success, whatever it was to match.
+                Err(Error::NoSuchKey) => Ok(Deleted::absent(deletion.version)),
+                outcome => Ok(outcome?),
+            }
+        };
+        Ok(entries.iter().map(outcome).collect())
+    }
+}
+
+impl Deletions {
+    fn parse(document: &[u8]) -> Result<Self, Failure> {
+        let root = xml::parse_any(document)?;
+        if root.name != "Delete" {
+            return Err(malformed(&root.name));
+        }
+        root.allow(&["Quiet", "Object"])?;
+        let quiet = root.flag("Quiet") == Ok(Some(true));
+        let objects = root.children.iter().filter(|child| child.name == "Object");
+        let entries = objects.map(Entry::parse).collect::<Result<Vec<_>, _>>()?;
+        if entries.is_empty() || entries.len() > KEYS_MAX {
+            return Err(malformed("it must hold 1 to 1000 objects"));
+        }
+        Ok(Self { quiet, entries })
+    }
+
+    fn answer(&self, outcomes: &[Result<Deleted, Failure>]) -> String {
+        let mut xml = Writer::s3("DeleteResult");
+        for (entry, outcome) in self.entries.iter().zip(outcomes) {
+            match outcome {
+                Ok(_) if self.quiet => {}
+                Ok(deleted) => xml.element("Deleted", |xml| {
+                    entry.name(xml);
+                    if let Some(version) = deleted.version.filter(|_| deleted.marker) {
+                        xml.flag("DeleteMarker", true);
+                        xml.text("DeleteMarkerVersionId", &version.to_string());
+                    }
+                }),
+                Err(failure) => xml.element("Error", |xml| {
+                    entry.name(xml);
+                    xml.text("Code", failure.code.name());
+                    xml.text("Message", failure.text());
+                }),
+            }
+        }
+        xml.finish()
+    }
+}
+
+impl Entry {
+    fn parse(object: &Element) -> Result<Self, Failure> {
+        object.allow(&["Key", "VersionId", "ETag", "LastModifiedTime", "Size"])?;
+        let key = object.child_text("Key").filter(|key| !key.is_empty());
+        let key = key.ok_or_else(|| malformed("an object without a key"))?.to_owned();
+        let version = object.child_text("VersionId").filter(|version| !version.is_empty());
+        let deletion = Self::deletion(object, &key, version);
+        Ok(Self { key, version: version.map(str::to_owned), deletion })
+    }
+
+    fn deletion(object: &Element, key: &str, version: Option<&str>) -> Result<Deletion, Failure> {
+        check_key(key.as_bytes())?;
+        let version = version.map(parse_name).transpose()?;
+        if object.child("LastModifiedTime").is_some() || object.child("Size").is_some() {
+            return Err(Failure::not_implemented(
+                "A conditional delete by modification time or size",
+            ));
+        }
+        let condition = match object.child_text("ETag") {
+            None => Condition::None,
+            Some("*") => Condition::Present,
+            Some(etag) => Condition::Matches(unquoted(etag).to_owned()),
+        };
+        Ok(Deletion {
+            key: Bytes::copy_from_slice(key.as_bytes()),
+            version,
+            condition,
+            may_govern: false,
+        })
+    }
+
+    fn is_unconditional(&self) -> bool {
+        self.deletion.as_ref().is_ok_and(|deletion| deletion.condition == Condition::None)
+    }
+
+    /// What may not be done is not looked at any further.
+    fn allow(&mut self, allowed: Result<(), Failure>) {
+        if let Err(failure) = allowed {
+            self.deletion = Err(failure);
+        }
+    }
+
+    fn name(&self, xml: &mut Writer) {
+        xml.text("Key", &self.key);
+        if let Some(version) = &self.version {
+            xml.text("VersionId", version);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deletion_names_its_keys() {
+        let document = b"<Delete xmlns='x'><Quiet>true</Quiet><Object><Key>a&amp;b</Key></Object>\
+            <Object><Key> c </Key><ETag>\"e\"</ETag></Object>\
+            <Object><Key>d</Key><VersionId>v1</VersionId></Object></Delete>";
+        let deletion = Deletions::parse(document).expect("parses");
+        assert!(deletion.quiet);
+        let keys: Vec<_> = deletion.entries.iter().map(|entry| entry.key.as_str()).collect();
+        assert_eq!(keys, ["a&b", " c ", "d"]);
+        let condition = |entry: &Entry| entry.deletion.clone().map(|deletion| deletion.condition);
+        assert_eq!(condition(&deletion.entries[0]), Ok(Condition::None));
+        assert_eq!(condition(&deletion.entries[1]), Ok(Condition::Matches("e".to_owned())));
+        assert!(deletion.entries[2].deletion.is_err());
+        let no_key = Failure::new(Code::AccessDenied, "No.");
+        let answer =
+            deletion.answer(&[Ok(Deleted::default()), Err(no_key), Ok(Deleted::default())]);
+        assert!(!answer.contains("<Deleted>"), "{answer}");
+        assert!(answer.contains("<Error><Key> c </Key><Code>AccessDenied</Code>"), "{answer}");
+    }
+
+    #[test]
+    fn a_deletion_has_one_to_a_thousand_keys() {
+        let objects = |count: usize| {
+            format!("<Delete>{}</Delete>", "<Object><Key>k</Key></Object>".repeat(count))
+        };
+        assert!(Deletions::parse(objects(1000).as_bytes()).is_ok());
+        for count in [0, 1001] {
+            assert!(Deletions::parse(objects(count).as_bytes()).is_err(), "{count}");
+        }
+        for document in [
+            "<Delete><Object/></Delete>",
+            "<Delete><Object><Key/></Object></Delete>",
+            "<Delete><Object><Key>k</Key><Other/></Object></Delete>",
+            "<Deletes><Object><Key>k</Key></Object></Deletes>",
+        ] {
+            assert!(Deletions::parse(document.as_bytes()).is_err(), "{document}");
+        }
+    }
+}

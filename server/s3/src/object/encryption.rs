@@ -1,0 +1,332 @@
+//! Handles server-side encryption headers and a bucket's default encryption.
+//!
+//! Invariants: an encryption header is either honoured or rejected. An SSE-C key is accepted only
+//! over HTTPS and never appears in a response.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::{
+    AskedEncryption as Asked, Bucket, CustomerKey, DefaultEncryption, Encryption, Envelope, Store,
+};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use http::{HeaderMap, HeaderName, StatusCode};
+use md5::{Digest, Md5};
+
+use super::ObjectApi;
+use crate::auth::Authorized;
+use crate::bucket::BucketApi;
+use crate::error::{Code, Failure};
+use crate::protocol::request::Request;
+use crate::protocol::response::{self, Answer};
+use crate::xml::{self, Element, Writer, malformed};
+
+/// The algorithm header, and the prefix of the other encryption headers of a read or write.
+pub const ALGORITHM: &str = "x-amz-server-side-encryption";
+pub const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+pub const CONTEXT: &str = "x-amz-server-side-encryption-context";
+pub const BUCKET_KEY: &str = "x-amz-server-side-encryption-bucket-key-enabled";
+/// Algorithm, key, and the key's MD5.
+pub const CUSTOMER: [&str; 3] = [
+    "x-amz-server-side-encryption-customer-algorithm",
+    "x-amz-server-side-encryption-customer-key",
+    "x-amz-server-side-encryption-customer-key-md5",
+];
+pub const CUSTOMER_OF_SOURCE: [&str; 3] = [
+    "x-amz-copy-source-server-side-encryption-customer-algorithm",
+    "x-amz-copy-source-server-side-encryption-customer-key",
+    "x-amz-copy-source-server-side-encryption-customer-key-md5",
+];
+
+pub const AES: &str = "AES256";
+pub const KMS: &str = "aws:kms";
+/// The prefix of a master key's name: optional in requests, always present in responses.
+pub(crate) const KEY_ARN: &str = "arn:aws:kms:";
+/// In base64; it rests in the object's envelope.
+const CONTEXT_BYTES_MAX: usize = 512;
+pub const ROOT: &str = "ServerSideEncryptionConfiguration";
+const DEFAULT: &str = "ApplyServerSideEncryptionByDefault";
+const BLOCKED: &str = "BlockedEncryptionTypes";
+
+/// Whether a header of that name is one of those that are understood here.
+pub(crate) fn is_known(name: &str) -> bool {
+    [ALGORITHM, KEY_ID, CONTEXT, BUCKET_KEY].contains(&name)
+        || CUSTOMER.contains(&name)
+        || CUSTOMER_OF_SOURCE.contains(&name)
+}
+
+/// Whether the headers say anything about the encryption of the request's own object.
+pub(crate) fn is_spoken_of(headers: &HeaderMap) -> bool {
+    headers.keys().any(|name| name.as_str().starts_with(ALGORITHM))
+}
+
+impl ObjectApi {
+    /// Returns a store handle that encrypts an object or part as these headers request.
+    pub(crate) fn store_to_write(&self, headers: &HeaderMap) -> Result<Store, Failure> {
+        if !is_spoken_of(headers) {
+            return Ok(self.store.clone());
+        }
+        match (of_server(headers)?, self.of_customer(headers, CUSTOMER)?) {
+            (Some(_), Some(_)) => {
+                let text = "Server Side Encryption with Customer provided key is incompatible with the encryption \
+                            method specified";
+                Err(Failure::new(Code::InvalidArgument, text))
+            }
+            (one, other) => Ok(self.store.under(one.or(other))),
+        }
+    }
+
+    /// Returns a store handle for reading an object with these encryption headers.
+    pub(crate) fn store_to_read(&self, headers: &HeaderMap) -> Result<Store, Failure> {
+        if !is_spoken_of(headers) {
+            return Ok(self.store.clone());
+        }
+        if of_server(headers)?.is_some() {
+            let text = "x-amz-server-side-encryption header is not supported for this operation.";
+            return Err(Failure::new(Code::InvalidArgument, text));
+        }
+        Ok(self.store.under(self.of_customer(headers, CUSTOMER)?))
+    }
+
+    /// Returns a store handle for reading a copy source with these encryption headers.
+    pub(crate) fn store_to_copy_from(&self, headers: &HeaderMap) -> Result<Store, Failure> {
+        Ok(self.store.under(self.of_customer(headers, CUSTOMER_OF_SOURCE)?))
+    }
+
+    /// No failure repeats a value: any of them may be the key.
+    fn of_customer(&self, headers: &HeaderMap, names: [&str; 3]) -> Result<Option<Asked>, Failure> {
+        let (algorithm, key, md5) =
+            (one(headers, names[0])?, one(headers, names[1])?, one(headers, names[2])?);
+        if (algorithm, key, md5) == (None, None, None) {
+            return Ok(None);
+        }
+        let must = |code, what: &str| {
+            let who = "Requests specifying Server Side Encryption with Customer provided keys";
+            Failure::new(code, format!("{who} must {what}."))
+        };
+        if self.endpoint.scheme != "https" {
+            return Err(must(Code::InvalidRequest, "be made over a secure connection"));
+        }
+        if algorithm != Some(AES) {
+            return Err(must(Code::InvalidArgument, "provide a valid encryption algorithm"));
+        }
+        let key =
+            key.ok_or_else(|| must(Code::InvalidArgument, "provide an appropriate secret key"))?;
+        let md5 = md5.ok_or_else(|| {
+            must(Code::InvalidArgument, "provide the client calculated MD5 of the secret key")
+        })?;
+        let key = BASE64.decode(key).ok().and_then(|key| key.try_into().ok()).map(CustomerKey);
+        let key = key.ok_or_else(|| {
+            let text = "The secret key was invalid for the specified algorithm.";
+            Failure::told(Code::InvalidArgument, text, "The key must be 32 bytes in base64.")
+        })?;
+        if BASE64.encode(Md5::digest(key.0)) != md5 {
+            let text =
+                "The calculated MD5 hash of the key did not match the hash that was provided.";
+            return Err(Failure::new(Code::InvalidArgument, text));
+        }
+        Ok(Some(Asked::Customer(key)))
+    }
+}
+
+impl BucketApi {
+    pub(crate) async fn get_encryption(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let bucket = self.store.bucket(request.bucket()).await?;
+        let none = || Failure::of(Code::ServerSideEncryptionConfigurationNotFound);
+        Ok(response::xml(self.encryption_document(&bucket).await?.ok_or_else(none)?))
+    }
+
+    pub async fn encryption_document(
+        &self,
+        bucket: &Bucket,
+    ) -> basalt_store::Result<Option<String>> {
+        let blocks = self.store.blocks_customer_keys(&bucket.name).await?;
+        let default = bucket.encryption.as_ref();
+        Ok((default.is_some() || blocks.is_some()).then(|| write(default, blocks)))
+    }
+
+    /// Replaces the default encryption and the blocked types.
+    pub async fn set_encryption(&self, bucket: &str, document: &[u8]) -> Result<(), Failure> {
+        let (default, blocks) = parse(document)?;
+        self.set_default(bucket, default).await?;
+        Ok(self.store.block_customer_keys(bucket, blocks).await?)
+    }
+
+    /// Sites share the default encryption, and not the blocked types.
+    pub async fn set_shared_encryption(
+        &self,
+        bucket: &str,
+        document: &[u8],
+    ) -> Result<(), Failure> {
+        self.set_default(bucket, parse(document)?.0).await
+    }
+
+    async fn set_default(
+        &self,
+        bucket: &str,
+        default: Option<DefaultEncryption>,
+    ) -> Result<(), Failure> {
+        let named = default.as_ref().and_then(|default| default.master_key.clone());
+        let named = named.as_deref().filter(|named| !named.is_empty()).map(name_in);
+        Ok(self.store.set_encryption(bucket, default, named).await?)
+    }
+
+    pub(crate) async fn delete_encryption(
+        &self,
+        request: &Request,
+        _authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        self.store.set_encryption(request.bucket(), None, None).await?;
+        self.store.block_customer_keys(request.bucket(), None).await?;
+        Ok(response::empty(StatusCode::NO_CONTENT))
+    }
+}
+
+/// A policy is asked about one value, so there must be no other.
+pub fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Failure> {
+    let mut values = headers.get_all(name).iter().map(http::HeaderValue::to_str);
+    match (values.next().transpose(), values.next()) {
+        (Ok(value), None) => Ok(value),
+        _ => Err(Failure::new(
+            Code::InvalidArgument,
+            format!("{name} must be a single ASCII value."),
+        )),
+    }
+}
+
+fn of_server(headers: &HeaderMap) -> Result<Option<Asked>, Failure> {
+    if let Some(value) = one(headers, BUCKET_KEY)?.filter(|value| !is_flag(value)) {
+        return Err(Failure::argument(BUCKET_KEY, value, "The value must be true or false."));
+    }
+    match (one(headers, ALGORITHM)?, one(headers, KEY_ID)?, one(headers, CONTEXT)?) {
+        (None, None, None) => Ok(None),
+        (Some(AES), None, None) => Ok(Some(Asked::Server)),
+        (Some(KMS), named, context) => {
+            let name =
+                named.filter(|named| !named.is_empty()).map(|named| name_in(named).to_owned());
+            let context = context.map(checked_context).transpose()?.unwrap_or_default();
+            Ok(Some(Asked::Master { name, context }))
+        }
+        (None | Some(AES), ..) => {
+            let text = "Server Side Encryption with AWS KMS managed key requires HTTP header \
+                        x-amz-server-side-encryption : aws:kms";
+            Err(Failure::new(Code::InvalidArgument, text))
+        }
+        (Some(other), ..) => Err(Failure::argument(
+            ALGORITHM,
+            other,
+            "The encryption method specified is not supported",
+        )),
+    }
+}
+
+fn is_flag(text: &str) -> bool {
+    text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false")
+}
+
+fn name_in(named: &str) -> &str {
+    named.strip_prefix(KEY_ARN).unwrap_or(named)
+}
+
+fn checked_context(text: &str) -> Result<String, Failure> {
+    type Pairs = std::collections::BTreeMap<String, String>;
+    let are_pairs =
+        BASE64.decode(text).is_ok_and(|json| serde_json::from_slice::<Pairs>(&json).is_ok());
+    if are_pairs && text.len() <= CONTEXT_BYTES_MAX {
+        return Ok(text.to_owned());
+    }
+    let why = format!(
+        "The encryption context must be a JSON object of strings, in at most \
+         {CONTEXT_BYTES_MAX} bytes of base64."
+    );
+    Err(Failure::argument(CONTEXT, text, why))
+}
+
+/// Adds the response headers that describe the encryption of an object or upload.
+pub(crate) fn tell(answer: &mut Answer, envelope: Option<&Envelope>, asked: &HeaderMap) {
+    let mut set = |name, value: &str| response::set(answer, HeaderName::from_static(name), value);
+    match envelope.map(Envelope::encryption) {
+        None => {}
+        Some(Encryption::Server) => set(ALGORITHM, AES),
+        Some(Encryption::Master { name, context }) => {
+            set(ALGORITHM, KMS);
+            set(KEY_ID, &format!("{KEY_ARN}{name}"));
+            if !context.is_empty() {
+                set(CONTEXT, context);
+            }
+        }
+        Some(Encryption::Customer) => {
+            set(CUSTOMER[0], AES);
+            if let Ok(Some(md5)) = one(asked, CUSTOMER[2]) {
+                set(CUSTOMER[2], md5);
+            }
+        }
+    }
+}
+
+/// The default encryption, and whether SSE-C is blocked.
+fn parse(document: &[u8]) -> Result<(Option<DefaultEncryption>, Option<bool>), Failure> {
+    let root = xml::parse(document, ROOT)?;
+    root.allow_only(&["Rule"], &[])?;
+    let rule = root.one("Rule")?;
+    rule.allow_only(&[DEFAULT, "BucketKeyEnabled", BLOCKED], &[])?;
+    let has_bucket_key = rule.flag("BucketKeyEnabled")?.unwrap_or(false);
+    let default = rule.child(DEFAULT).map(|default| parse_default(default, has_bucket_key));
+    let blocks = rule.child(BLOCKED).map(parse_blocked).transpose()?.flatten();
+    if default.is_none() && blocks.is_none() {
+        return Err(malformed(&format!("the Rule has neither {DEFAULT} nor {BLOCKED}")));
+    }
+    Ok((default.transpose()?, blocks))
+}
+
+fn parse_blocked(blocked: &Element) -> Result<Option<bool>, Failure> {
+    blocked.allow_only(&[], &["EncryptionType"])?;
+    blocked.children.iter().try_fold(None, |blocks, one| match one.text.trim() {
+        "SSE-C" => Ok(Some(true)),
+        "NONE" => Ok(blocks.or(Some(false))),
+        _ => Err(malformed("an EncryptionType must be SSE-C or NONE")),
+    })
+}
+
+fn parse_default(default: &Element, has_bucket_key: bool) -> Result<DefaultEncryption, Failure> {
+    default.allow_only(&["SSEAlgorithm", "KMSMasterKeyID"], &[])?;
+    let named = default.leaf("KMSMasterKeyID")?.unwrap_or_default().trim();
+    let master_key = match default.leaf("SSEAlgorithm")?.map(str::trim) {
+        Some(AES) if named.is_empty() => None,
+        Some(AES) => return Err(malformed("KMSMasterKeyID is valid only with aws:kms")),
+        Some(KMS) => Some(named.to_owned()),
+        _ => return Err(malformed("the SSEAlgorithm has to be AES256 or aws:kms")),
+    };
+    Ok(DefaultEncryption { master_key, has_bucket_key })
+}
+
+/// The document of the default encryption alone.
+pub fn document(default: &DefaultEncryption) -> String {
+    write(Some(default), None)
+}
+
+fn write(default: Option<&DefaultEncryption>, blocks: Option<bool>) -> String {
+    let mut xml = Writer::s3(ROOT);
+    xml.element("Rule", |xml| {
+        if let Some(DefaultEncryption { master_key, has_bucket_key }) = default {
+            xml.element(DEFAULT, |xml| {
+                xml.text("SSEAlgorithm", if master_key.is_some() { KMS } else { AES });
+                if let Some(named) = master_key.as_ref().filter(|named| !named.is_empty()) {
+                    xml.text("KMSMasterKeyID", named);
+                }
+            });
+            if *has_bucket_key {
+                xml.flag("BucketKeyEnabled", true);
+            }
+        }
+        if let Some(blocks) = blocks {
+            let name = if blocks { "SSE-C" } else { "NONE" };
+            xml.element(BLOCKED, |xml| xml.text("EncryptionType", name));
+        }
+    });
+    xml.finish()
+}

@@ -1,0 +1,475 @@
+//! Handles GetObject, HeadObject and GetObjectAttributes.
+
+pub mod veeam;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_notify::events::{Kind, Version};
+use basalt_store::{ObjectBody, ObjectInfo, ObjectPart, Span, StorageClass, VersionName};
+use basalt_wire::date;
+use bytes::Bytes;
+use http::header::{
+    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, HeaderName, LAST_MODIFIED,
+};
+use http::{HeaderValue, StatusCode};
+
+use super::{ObjectApi, encryption, set_checksum_type, set_checksums};
+use crate::auth::Authorized;
+use crate::bucket::versioning::{set_version, version_asked};
+use crate::error::{Code, Failure};
+use crate::protocol::attributes::{self, ReadConditions, Selection, Verdict};
+use crate::protocol::checksum;
+use crate::protocol::request::Request;
+use crate::protocol::response::{self, Answer, AnswerBody};
+use crate::xml::Writer;
+
+/// Headers of the answer that a GET may choose, with the parameter that chooses.
+const OVERRIDES: [(&str, &str); 6] = [
+    ("response-cache-control", "cache-control"),
+    ("response-content-disposition", "content-disposition"),
+    ("response-content-encoding", "content-encoding"),
+    ("response-content-language", "content-language"),
+    ("response-content-type", "content-type"),
+    ("response-expires", "expires"),
+];
+/// So many has an answer beside the metadata.
+const USUAL_HEADERS: usize = 10;
+/// Parts that GetObjectAttributes tells of at once.
+const PARTS_MAX: u32 = 1000;
+/// How many concurrent overwrites a read tolerates while it fetches its first bytes.
+pub(crate) const EXCHANGES_MAX: u32 = 8;
+
+/// What a GET or HEAD sends of an object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sent {
+    Whole,
+    Part(Span),
+    NotModified,
+    PreconditionFailed,
+    Unsatisfiable,
+    NoSuchPart,
+}
+
+impl Sent {
+    /// Bytes of the answer's body.
+    fn length(self, info: &ObjectInfo) -> u64 {
+        match self {
+            Self::Whole => info.size,
+            Self::Part(span) => span.end - span.start,
+            Self::NotModified | Self::PreconditionFailed => 0,
+            Self::Unsatisfiable | Self::NoSuchPart => 0,
+        }
+    }
+
+    fn span(self, info: &ObjectInfo) -> Option<Span> {
+        match self {
+            Self::Whole if info.size > 0 => Some(Span { start: 0, end: info.size }),
+            Self::Part(span) => Some(span),
+            _ => None,
+        }
+    }
+}
+
+type Found = (ObjectInfo, Vec<ObjectPart>, Result<Sent, Failure>, Option<ObjectBody>);
+
+impl ObjectApi {
+    pub(crate) async fn get_object(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let asked = Asked::of(request)?;
+        let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
+        let mut exchanges = 0;
+        loop {
+            let (info, parts, sent, body) = match self.find(request, &asked).await {
+                Ok(found) => found,
+                Err(failure) => return self.generate_or_fail(&asked, &authorized, failure).await,
+            };
+            // Whoever may not see the object learns nothing of what was asked of it.
+            authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
+            let sent = sent?;
+            let mut answer = asked.head_of_answer(&info, &parts, sent)?;
+            self.tell_protection(&mut answer, request, &authorized, &info).await;
+            self.tell_expiry(&mut answer, request, &info).await;
+            let Some(body) = body else {
+                assert_eq!(sent.length(&info), 0, "bytes were selected, and none are sent");
+                if sent != Sent::NotModified {
+                    self.events.announce(request, Kind::Get, || Version::read(&info));
+                }
+                return Ok(answer);
+            };
+            let error = match AnswerBody::streamed(body, sent.length(&info)).await {
+                Ok(body) => {
+                    *answer.body_mut() = body;
+                    self.events.announce(request, Kind::Get, || Version::read(&info));
+                    return Ok(answer);
+                }
+                Err(error) => error,
+            };
+            exchanges += 1;
+            if !matches!(error, basalt_store::Error::Unreadable { .. })
+                || exchanges == EXCHANGES_MAX
+                || !self.is_exchanged(bucket, key, version, &info).await
+            {
+                return Err(error.into());
+            }
+        }
+    }
+
+    /// Whether the object in `info` has since been replaced, deleted or given a new record. Its
+    /// data may be freed soon afterwards, so the read must use the current state.
+    pub(crate) async fn is_exchanged(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        version: Option<VersionName>,
+        info: &ObjectInfo,
+    ) -> bool {
+        !self
+            .store
+            .head(bucket, key, version)
+            .await
+            .is_ok_and(|now| now.operation == info.operation)
+    }
+
+    /// The object that a GET asks for, with its parts where one of them is asked for, and what is sent of it, or
+    /// why nothing is.
+    async fn find(&self, request: &Request, asked: &Asked<'_>) -> Result<Found, Failure> {
+        let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
+        let store = self.store_to_read(&request.headers)?.for_client(request.is_anonymous);
+        let mut sent = None;
+        let mut select = |info: &ObjectInfo, parts: &[ObjectPart]| {
+            let has_key = store.check_key(info.envelope.as_ref()).map_err(Failure::from);
+            let selected = has_key.and_then(|()| asked.select(info, parts));
+            let span = selected.as_ref().ok().and_then(|sent| sent.span(info));
+            sent = Some(selected);
+            span
+        };
+        let (info, parts, body) = match asked.part {
+            Some(_) => store.get_with_parts(bucket, key, version, select).await?,
+            None => {
+                let select = |info: &ObjectInfo| select(info, &[]);
+                let (info, body) = store.get(bucket, key, version, select).await?;
+                (info, Vec::new(), body)
+            }
+        };
+        let sent = sent.expect("a body was chosen or refused");
+        Ok((info, parts, sent, body))
+    }
+
+    pub(crate) async fn head_object(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let asked = Asked::of(request)?;
+        let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
+        self.receive_question(request).await?;
+        let store = self.store_to_read(&request.headers)?;
+        let found = match asked.part {
+            Some(_) => store.head_with_parts(bucket, key, version).await,
+            None => store.head(bucket, key, version).await.map(|info| (info, Vec::new())),
+        };
+        let (info, parts) = match found {
+            Ok(found) => found,
+            Err(error) => return self.generate_or_fail(&asked, &authorized, error.into()).await,
+        };
+        authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
+        store.check_key(info.envelope.as_ref())?;
+        let sent = asked.select(&info, &parts)?;
+        let mut answer = asked.head_of_answer(&info, &parts, sent)?;
+        self.tell_protection(&mut answer, request, &authorized, &info).await;
+        self.tell_expiry(&mut answer, request, &info).await;
+        if sent != Sent::NotModified {
+            self.events.announce(request, Kind::Head, || Version::read(&info));
+        }
+        Ok(answer)
+    }
+
+    pub(crate) async fn object_attributes(
+        &self,
+        request: &Request,
+        authorized: Authorized,
+    ) -> Result<Answer, Failure> {
+        let (bucket, key, version) = (request.bucket(), request.key(), version_asked(request)?);
+        let wanted = Wanted::of(request);
+        if wanted.is_err() {
+            // That there is no such bucket says more.
+            self.store.bucket(bucket).await?;
+        }
+        let (wanted, store) = (wanted?, self.store_to_read(&request.headers)?);
+        let (info, parts) = match wanted.has("ObjectParts") {
+            true => store.head_with_parts(bucket, key, version).await?,
+            false => (store.head(bucket, key, version).await?, Vec::new()),
+        };
+        authorized.check_tags(bucket, key, request.parameter("versionId"), &info.tags)?;
+        store.check_key(info.envelope.as_ref())?;
+        self.events.announce(request, Kind::Attributes, || Version::read(&info));
+        let mut answer = response::xml(wanted.document(&info, &parts));
+        response::set(&mut answer, LAST_MODIFIED, &date::http(info.modified_ms));
+        set_version(&mut answer, info.version);
+        Ok(answer)
+    }
+}
+
+/// What a GetObjectAttributes asks for.
+struct Wanted {
+    names: Vec<String>,
+    parts_after: u32,
+    parts_max: u32,
+}
+
+impl Wanted {
+    fn of(request: &Request) -> Result<Self, Failure> {
+        let known = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
+        let mut names = Vec::new();
+        for value in request.headers.get_all("x-amz-object-attributes") {
+            let listed = value.to_str().unwrap_or("?").split(',').map(str::trim);
+            names.extend(listed.filter(|name| !name.is_empty()).map(str::to_owned));
+        }
+        if names.is_empty() {
+            let text = "The x-amz-object-attributes header specifying the attributes to be retrieved is \
+                        either missing or empty";
+            return Err(Failure::new(Code::InvalidRequest, text));
+        }
+        if names.iter().any(|name| !known.contains(&name.as_str())) {
+            let text = "Invalid attribute name specified.";
+            return Err(Failure::argument("x-amz-object-attributes", names.join(","), text));
+        }
+        let parts_after =
+            crate::bucket::list_uploads::part_marker(request.header("x-amz-part-number-marker"))?;
+        let parts_max = match request.header("x-amz-max-parts") {
+            None => PARTS_MAX,
+            Some(text) => {
+                let number = crate::auth::parse_decimal(text.trim());
+                let number = number.and_then(|number| u32::try_from(number).ok());
+                let invalid = || {
+                    let why = "x-amz-max-parts must be a number.";
+                    Failure::argument("x-amz-max-parts", text, why)
+                };
+                number.ok_or_else(invalid)?.min(PARTS_MAX)
+            }
+        };
+        Ok(Self { names, parts_after, parts_max })
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.names.iter().any(|one| one == name)
+    }
+
+    fn document(&self, info: &ObjectInfo, parts: &[ObjectPart]) -> String {
+        let mut xml = Writer::s3("GetObjectAttributesResponse");
+        if self.has("ETag") {
+            xml.text("ETag", &info.etag.to_string());
+        }
+        if let Some(first) = info.checksums.first().filter(|_| self.has("Checksum")) {
+            // Of a composite one the number of parts is left out here where PartsCount tells it.
+            let parts = if self.has("ObjectParts") { 0 } else { info.etag.parts };
+            xml.element("Checksum", |xml| {
+                for one in &info.checksums {
+                    let text = checksum::text(one, parts);
+                    xml.text(checksum::element_name(one.algorithm), &text);
+                }
+                xml.text("ChecksumType", checksum::type_name(first.composite));
+            });
+        }
+        if self.has("ObjectParts") && info.etag.parts > 0 {
+            xml.element("ObjectParts", |xml| self.parts(info, parts, xml));
+        }
+        if self.has("StorageClass") {
+            xml.text("StorageClass", attributes::shown_class(info.class, info.tier.as_deref()));
+        }
+        if self.has("ObjectSize") {
+            xml.number("ObjectSize", info.size);
+        }
+        xml.finish()
+    }
+
+    fn parts(&self, info: &ObjectInfo, parts: &[ObjectPart], xml: &mut Writer) {
+        let mut later = parts.iter().filter(|part| part.number > self.parts_after);
+        let page: Vec<&ObjectPart> = later.by_ref().take(self.parts_max as usize).collect();
+        xml.number("PartsCount", info.etag.parts.into());
+        xml.number("PartNumberMarker", self.parts_after.into());
+        let last = page.last().map_or(self.parts_after, |part| part.number);
+        xml.number("NextPartNumberMarker", last.into());
+        xml.number("MaxParts", self.parts_max.into());
+        xml.flag("IsTruncated", later.next().is_some());
+        for part in page {
+            xml.element("Part", |xml| {
+                xml.number("PartNumber", part.number.into());
+                xml.number("Size", part.span.end - part.span.start);
+                for one in &part.checksums {
+                    xml.text(checksum::element_name(one.algorithm), &checksum::text(one, 0));
+                }
+            });
+        }
+    }
+}
+
+/// What a GET or HEAD asks for.
+struct Asked<'a> {
+    request: &'a Request,
+    conditions: ReadConditions<'a>,
+    part: Option<u32>,
+}
+
+impl<'a> Asked<'a> {
+    fn of(request: &'a Request) -> Result<Self, Failure> {
+        let part = match request.parameter("partNumber") {
+            None => None,
+            Some(_) if request.headers.contains_key("range") => {
+                let text = "Cannot specify both Range header and partNumber query parameter";
+                return Err(Failure::new(Code::InvalidRequest, text));
+            }
+            Some(text) => Some(super::multipart::part_number(text)?),
+        };
+        Ok(Self { request, conditions: ReadConditions::of(&request.headers)?, part })
+    }
+
+    /// `parts` are the object's, where one of them is asked for.
+    fn select(&self, info: &ObjectInfo, parts: &[ObjectPart]) -> Result<Sent, Failure> {
+        match self.conditions.check(info) {
+            Verdict::NotModified => return Ok(Sent::NotModified),
+            Verdict::Failed => return Ok(Sent::PreconditionFailed),
+            Verdict::Holds => {}
+        }
+        let Some(number) = self.part else {
+            return Ok(match attributes::select(&self.request.headers, info)? {
+                Selection::Whole => Sent::Whole,
+                Selection::Part(span) => Sent::Part(span),
+                Selection::Unsatisfiable => Sent::Unsatisfiable,
+            });
+        };
+        let whole = Span { start: 0, end: info.size };
+        let span = match info.etag.parts {
+            // What was not uploaded in parts is its own first part.
+            0 => (number == 1).then_some(whole),
+            _ => parts.iter().find(|part| part.number == number).map(|part| part.span),
+        };
+        Ok(match span {
+            None => Sent::NoSuchPart,
+            Some(span) if span.start < span.end => Sent::Part(span),
+            Some(span) if span == whole => Sent::Whole,
+            Some(_) => Sent::Unsatisfiable,
+        })
+    }
+
+    /// Status and headers of the answer; Content-Length is that of the bytes to send.
+    fn head_of_answer(
+        &self,
+        info: &ObjectInfo,
+        parts: &[ObjectPart],
+        sent: Sent,
+    ) -> Result<Answer, Failure> {
+        let status = match sent {
+            Sent::Whole => StatusCode::OK,
+            Sent::Part(_) => StatusCode::PARTIAL_CONTENT,
+            Sent::NotModified => {
+                let mut answer = response::empty(StatusCode::NOT_MODIFIED);
+                set_validators(&mut answer, info);
+                return Ok(answer);
+            }
+            Sent::PreconditionFailed => return Err(Failure::of(Code::PreconditionFailed)),
+            Sent::Unsatisfiable => {
+                return Err(unsatisfiable(self.request.header("range"), info.size));
+            }
+            Sent::NoSuchPart => {
+                return Err(Failure::of(Code::InvalidPartNumber)
+                    .with("PartNumberRequested", self.part.unwrap_or_default().to_string())
+                    .with("ActualPartCount", info.etag.parts.max(1).to_string()));
+            }
+        };
+        let mut answer = response::empty(status);
+        answer.headers_mut().reserve(USUAL_HEADERS + info.metadata.len());
+        for (name, value) in &info.metadata {
+            let value = attributes::sent(name, value);
+            if let Ok(name) = HeaderName::from_bytes(name.as_bytes()) {
+                response::set(&mut answer, name, &value);
+            }
+        }
+        if !answer.headers().contains_key(CONTENT_TYPE) {
+            response::set(&mut answer, CONTENT_TYPE, "binary/octet-stream");
+        }
+        self.override_headers(&mut answer)?;
+        set_validators(&mut answer, info);
+        answer.headers_mut().insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+        answer.headers_mut().insert(CONTENT_LENGTH, sent.length(info).into());
+        if let Sent::Part(Span { start, end }) = sent {
+            let range = format!("bytes {start}-{}/{}", end - 1, info.size);
+            response::set(&mut answer, CONTENT_RANGE, &range);
+        }
+        if info.class != StorageClass::Standard || info.tier.is_some() {
+            let name = HeaderName::from_static("x-amz-storage-class");
+            response::set(
+                &mut answer,
+                name,
+                attributes::shown_class(info.class, info.tier.as_deref()),
+            );
+        }
+        if !info.tags.is_empty() {
+            let name = HeaderName::from_static("x-amz-tagging-count");
+            response::set(&mut answer, name, &info.tags.len().to_string());
+        }
+        if self.part.is_some() && info.etag.parts > 0 {
+            let name = HeaderName::from_static("x-amz-mp-parts-count");
+            response::set(&mut answer, name, &info.etag.parts.to_string());
+        }
+        self.set_checksums(&mut answer, info, parts, sent);
+        encryption::tell(&mut answer, info.envelope.as_ref(), &self.request.headers);
+        Ok(answer)
+    }
+
+    /// Those of what is sent, where it is the whole or a part: of a range nothing is kept.
+    fn set_checksums(
+        &self,
+        answer: &mut Answer,
+        info: &ObjectInfo,
+        parts: &[ObjectPart],
+        sent: Sent,
+    ) {
+        let mode = self.request.header("x-amz-checksum-mode");
+        if !mode.is_some_and(|mode| mode.eq_ignore_ascii_case("enabled")) {
+            return;
+        }
+        let is_whole = sent == Sent::Whole || sent.length(info) == info.size;
+        let part = parts.iter().find(|part| Some(part.number) == self.part);
+        if let Some(part) = part.filter(|_| info.etag.parts > 0) {
+            set_checksums(answer, &part.checksums, 0);
+            set_checksum_type(answer, &info.checksums);
+        } else if is_whole {
+            set_checksums(answer, &info.checksums, info.etag.parts);
+            set_checksum_type(answer, &info.checksums);
+        }
+    }
+
+    fn override_headers(&self, answer: &mut Answer) -> Result<(), Failure> {
+        for (parameter, name) in OVERRIDES {
+            let Some(value) = self.request.target.query.filled(parameter) else { continue };
+            let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| {
+                let text = format!("The value of {parameter} is not a valid header value.");
+                Failure::argument(parameter, value, text)
+            })?;
+            answer.headers_mut().insert(HeaderName::from_static(name), value);
+        }
+        Ok(())
+    }
+}
+
+fn set_validators(answer: &mut Answer, info: &ObjectInfo) {
+    response::set(answer, ETAG, &format!("\"{}\"", info.etag));
+    response::set(answer, LAST_MODIFIED, &date::http(info.modified_ms));
+    set_version(answer, info.version);
+}
+
+/// Clients learn the size of an empty object from this.
+pub(crate) fn unsatisfiable(asked: Option<&str>, size: u64) -> Failure {
+    let mut failure = Failure::of(Code::InvalidRange);
+    if let Some(asked) = asked {
+        failure = failure.with("RangeRequested", asked);
+    }
+    failure = failure.with("ActualObjectSize", size.to_string());
+    let range = HeaderValue::from_str(&format!("bytes */{size}")).expect("plain text");
+    failure.headers.push((CONTENT_RANGE, range));
+    failure
+}

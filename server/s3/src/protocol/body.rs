@@ -1,0 +1,426 @@
+//! Provides the request body as a [`Source`]: decoded, hashed once per requested algorithm, and
+//! verified at its end. Payload bytes are not copied.
+//!
+//! [`RequestBody::finish`] succeeds only after the whole body has arrived and its length, chunk and
+//! trailer signatures, payload hash, checksums and MD5 are verified.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_store::error::SourceError;
+use basalt_store::{Algorithm, Checksum, Hasher, Source, Sums};
+use bytes::{Bytes, BytesMut};
+use http::HeaderMap;
+use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
+use http_body::Body;
+
+use super::checksum;
+use super::chunked::Decoder;
+use super::request::Request;
+use crate::auth::{Payload, parse_decimal};
+use crate::error::{Code, Failure};
+use crate::limits::memory::UNRESERVED_BYTES;
+use crate::limits::timeouts::Watch;
+use crate::xml::{DOCUMENT_BYTES_MAX, too_long};
+
+/// A request holds its document, what was parsed from it, and what it makes of that.
+const DOCUMENT_COPIES: u64 = 3;
+
+/// The encoding, length and checksums that the request head declares for the body.
+pub struct Expected {
+    decoder: Option<Decoder>,
+    /// Decoded length; `None` only where neither header says it.
+    length: Option<u64>,
+    /// The body ends where it ends: no length is stated at all.
+    is_open: bool,
+    checks: Vec<Check>,
+    content_md5: Option<[u8; 16]>,
+}
+
+/// One hash over the body, and what it is compared with.
+struct Check {
+    algorithm: Algorithm,
+    /// `None` where it is among the sums that `finish` is given.
+    hasher: Option<Hasher>,
+    stated: Stated,
+    /// The payload hash of the signature, where it is this algorithm's.
+    signed: Option<[u8; 32]>,
+}
+
+enum Stated {
+    /// By a header.
+    Value(Vec<u8>),
+    /// By a trailer that was announced.
+    Trailer,
+    /// Nothing is stated: computed to be kept.
+    Kept,
+    /// Computed for the signature alone.
+    Nothing,
+}
+
+/// The data that a request's x-amz-checksum headers apply to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Checksums {
+    /// Of the body; this one is computed and kept where the client states none.
+    BodyOr(Algorithm),
+    /// Of the body; this one is computed and kept in any case.
+    BodyAnd(Algorithm),
+    /// Of the object that the request completes, not of its body.
+    Object,
+}
+
+impl Checksums {
+    /// Of a body that is an object, or a document.
+    pub const BODY: Self = Self::BodyOr(Algorithm::DEFAULT);
+}
+
+impl Expected {
+    pub fn new(
+        payload: impl Into<Payload>,
+        headers: &HeaderMap,
+        checksums: Checksums,
+    ) -> Result<Self, Failure> {
+        let announced = announced_trailer(headers)?;
+        let length_of = |name: &str| -> Result<Option<u64>, Failure> {
+            let Some(value) = headers.get(name) else { return Ok(None) };
+            let length = value.to_str().ok().and_then(parse_decimal);
+            length.map(Some).ok_or_else(|| {
+                let shown = String::from_utf8_lossy(value.as_bytes());
+                Failure::argument(name, shown, format!("The header {name} is not a valid length."))
+            })
+        };
+        let has_no_length =
+            !headers.contains_key(CONTENT_LENGTH) && headers.contains_key(TRANSFER_ENCODING);
+        let decoded_length = || match length_of("x-amz-decoded-content-length") {
+            Ok(None) if has_no_length => Ok(None),
+            Ok(Some(length)) => Ok(Some(length)),
+            Ok(None) | Err(_) => {
+                let text = "A chunked upload needs its length in x-amz-decoded-content-length.";
+                Err(Failure::new(Code::MissingContentLength, text))
+            }
+        };
+        let mut signed_hash = None;
+        let (decoder, length, has_trailers) = match payload.into() {
+            Payload::Hash(hash) => {
+                signed_hash = Some(hash);
+                (None, length_of("content-length")?, false)
+            }
+            Payload::Unsigned => (None, length_of("content-length")?, false),
+            Payload::SignedChunks { chain, trailers } => {
+                let length = decoded_length()?;
+                (Some(Decoder::new(Some(*chain), trailers, length)), length, trailers)
+            }
+            Payload::UnsignedChunks => {
+                let length = decoded_length()?;
+                (Some(Decoder::new(None, true, length)), length, true)
+            }
+        };
+        if announced.is_some() && !has_trailers {
+            let text = "x-amz-trailer is set, but x-amz-content-sha256 says there is no trailer.";
+            return Err(Failure::new(Code::InvalidRequest, text));
+        }
+        let checks = checks(headers, announced, checksums, signed_hash)?;
+        let is_open = has_no_length && length.is_none();
+        Ok(Self { decoder, length, is_open, checks, content_md5: checksum::content_md5(headers)? })
+    }
+
+    /// The decoded length, for operations that cannot do without.
+    pub fn length(&self) -> Result<u64, Failure> {
+        self.length.ok_or_else(|| {
+            Failure::new(Code::MissingContentLength, "The request needs a Content-Length.")
+        })
+    }
+
+    /// Whether the length shows only at the end.
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// The algorithm of the checksum that the client states.
+    pub(crate) fn stated_algorithm(&self) -> Option<Algorithm> {
+        let stated = |check: &&Check| matches!(check.stated, Stated::Value(_) | Stated::Trailer);
+        self.checks.iter().find(stated).map(|check| check.algorithm)
+    }
+
+    /// Whether a checksum or Content-MD5 protects the body.
+    pub(crate) fn is_checked(&self) -> bool {
+        self.content_md5.is_some() || self.stated_algorithm().is_some()
+    }
+}
+
+/// The document that is the body of a request, verified.
+pub async fn document<B: Body<Data = Bytes> + Unpin>(
+    request: &Request,
+    payload: impl Into<Payload>,
+    body: &mut B,
+    watch: &Watch,
+) -> Result<Bytes, Failure> {
+    let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
+    RequestBody::new(body, watch, expected).document().await
+}
+
+/// Like [`document`], but rejects a body above `bytes_max` with the error from `long`, without
+/// reading it.
+pub(crate) async fn document_within<B: Body<Data = Bytes> + Unpin>(
+    bytes_max: usize,
+    long: impl Fn() -> Failure,
+    request: &Request,
+    payload: impl Into<Payload>,
+    body: &mut B,
+    watch: &Watch,
+) -> Result<Bytes, Failure> {
+    let expected = Expected::new(payload, &request.headers, Checksums::BODY)?;
+    RequestBody::new(body, watch, expected).document_within(bytes_max, long).await
+}
+
+/// The checksum that a trailer will carry.
+fn announced_trailer(headers: &HeaderMap) -> Result<Option<Algorithm>, Failure> {
+    let mut announced = None;
+    for value in headers.get_all("x-amz-trailer") {
+        for name in value.to_str().unwrap_or("?").split(',') {
+            let name = name.trim().to_ascii_lowercase();
+            let algorithm = checksum::algorithm_of_header(&name).ok_or_else(|| {
+                let text = "The value specified in the x-amz-trailer header is not supported";
+                Failure::new(Code::InvalidRequest, text).with("Header", &name)
+            })?;
+            if announced.replace(algorithm).is_some() {
+                let text = "More than one trailer is announced; one is allowed.";
+                return Err(Failure::new(Code::InvalidRequest, text));
+            }
+        }
+    }
+    Ok(announced)
+}
+
+fn checks(
+    headers: &HeaderMap,
+    announced: Option<Algorithm>,
+    checksums: Checksums,
+    signed_hash: Option<[u8; 32]>,
+) -> Result<Vec<Check>, Failure> {
+    let mut checks = Vec::new();
+    let mut add = |algorithm, stated| checks.push(Check::new(algorithm, stated));
+    let stated = match checksums {
+        Checksums::BodyOr(_) | Checksums::BodyAnd(_) => checksum::stated(headers)?,
+        Checksums::Object => None,
+    };
+    match (stated, announced) {
+        (Some(_), Some(_)) => return Err(checksum::several()),
+        (Some((algorithm, text)), None) => {
+            checksum::check_announced(headers, algorithm)?;
+            let value = checksum::parse(algorithm, text);
+            add(algorithm, Stated::Value(value.ok_or_else(|| checksum::invalid(algorithm))?));
+        }
+        (None, Some(algorithm)) => {
+            checksum::check_announced(headers, algorithm)?;
+            add(algorithm, Stated::Trailer);
+        }
+        (None, None) => {
+            if let Checksums::BodyOr(algorithm) = checksums {
+                add(algorithm, Stated::Kept);
+            }
+        }
+    }
+    if let Checksums::BodyAnd(algorithm) = checksums
+        && !checks.iter().any(|check| check.algorithm == algorithm)
+    {
+        checks.push(Check::new(algorithm, Stated::Kept));
+    }
+    if signed_hash.is_some() {
+        if !checks.iter().any(|check| check.algorithm == Algorithm::Sha256) {
+            checks.push(Check::new(Algorithm::Sha256, Stated::Nothing));
+        }
+        let sha256 = checks.iter_mut().find(|check| check.algorithm == Algorithm::Sha256);
+        sha256.expect("there is one now").signed = signed_hash;
+    }
+    Ok(checks)
+}
+
+impl Check {
+    fn new(algorithm: Algorithm, stated: Stated) -> Self {
+        let hasher = (!Sums::have(algorithm)).then(|| Hasher::new(algorithm));
+        Self { algorithm, hasher, stated, signed: None }
+    }
+}
+
+/// A body as it arrives.
+pub struct RequestBody<'a, B> {
+    incoming: &'a mut B,
+    watch: &'a Watch,
+    expected: Expected,
+    /// What the decoder has not taken yet.
+    encoded: Bytes,
+    received: u64,
+    /// The body arrived whole and well-formed.
+    complete: bool,
+}
+
+impl<'a, B: Body<Data = Bytes> + Unpin> RequestBody<'a, B> {
+    pub fn new(incoming: &'a mut B, watch: &'a Watch, expected: Expected) -> Self {
+        Self { incoming, watch, expected, encoded: Bytes::new(), received: 0, complete: false }
+    }
+
+    /// The whole body of a request that carries a document, verified.
+    pub async fn document(self) -> Result<Bytes, Failure> {
+        self.document_within(DOCUMENT_BYTES_MAX, || too_long(DOCUMENT_BYTES_MAX)).await
+    }
+
+    /// Like [`Self::document`], but rejects a body above `bytes_max` with the error from `long`,
+    /// without reading it.
+    pub async fn document_within(
+        mut self,
+        bytes_max: usize,
+        long: impl Fn() -> Failure,
+    ) -> Result<Bytes, Failure> {
+        if self.expected.length.is_some_and(|length| length > bytes_max as u64) {
+            return Err(long());
+        }
+        let mut document = BytesMut::new();
+        while let Some(bytes) = self.next().await? {
+            if document.len() + bytes.len() > bytes_max {
+                return Err(long());
+            }
+            // A length that was only stated reserves nothing.
+            if (document.len() + bytes.len()) as u64 > UNRESERVED_BYTES / 2 {
+                let length = self.expected.length.unwrap_or(bytes_max as u64);
+                self.watch.reserve(length * DOCUMENT_COPIES).await?;
+                document.reserve(length as usize - document.len());
+            }
+            document.extend_from_slice(&bytes);
+        }
+        self.finish(&Sums::of(&document))?;
+        Ok(document.freeze())
+    }
+
+    /// The next bytes as they came; `None` at the end of the HTTP body.
+    async fn frame(&mut self) -> Result<Option<Bytes>, SourceError> {
+        loop {
+            let incoming = &mut *self.incoming;
+            let watch = self.watch;
+            let frame = poll_fn(|task| {
+                watch.poll_body(task, |task| Pin::new(&mut *incoming).poll_frame(task))
+            });
+            match frame.await? {
+                None => return Ok(None),
+                Some(Err(_)) => return Err(SourceError::Incomplete),
+                Some(Ok(frame)) => match frame.into_data() {
+                    Ok(data) if !data.is_empty() => {
+                        watch.body_progress(data.len());
+                        return Ok(Some(data));
+                    }
+                    // Trailers of HTTP itself mean nothing to S3.
+                    Ok(_) | Err(_) => {}
+                },
+            }
+        }
+    }
+
+    async fn advance(&mut self) -> Result<Option<Bytes>, SourceError> {
+        loop {
+            if let Some(decoder) = &mut self.expected.decoder
+                && let Some(data) = decoder.decode(&mut self.encoded)?
+            {
+                return Ok(Some(data));
+            }
+            match (self.frame().await?, &self.expected.decoder) {
+                (Some(bytes), Some(_)) => self.encoded = bytes,
+                (Some(bytes), None) => return Ok(Some(bytes)),
+                (None, Some(decoder)) => return decoder.finish().map(|()| None),
+                (None, None) => return Ok(None),
+            }
+        }
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Source for RequestBody<'_, B> {
+    async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
+        let Some(bytes) = self.advance().await? else {
+            if self.expected.length.is_some_and(|length| length != self.received) {
+                return Err(SourceError::Incomplete);
+            }
+            self.complete = true;
+            return Ok(None);
+        };
+        self.received += bytes.len() as u64;
+        if self.expected.length.is_some_and(|length| length < self.received) {
+            return Err(SourceError::TooLong);
+        }
+        for check in &mut self.expected.checks {
+            if let Some(hasher) = &mut check.hasher {
+                hasher.update(&bytes);
+            }
+        }
+        Ok(Some(bytes))
+    }
+
+    fn delegate_sha256(&mut self) -> bool {
+        let mut checks = self.expected.checks.iter_mut();
+        let check = checks.find(|check| check.algorithm == Algorithm::Sha256);
+        self.received == 0 && check.is_some_and(|check| check.hasher.take().is_some())
+    }
+
+    fn finish(&mut self, sums: &Sums) -> Result<Vec<Checksum>, SourceError> {
+        if !self.complete {
+            return Err(SourceError::Incomplete);
+        }
+        let trailers = match &self.expected.decoder {
+            None => &[],
+            Some(decoder) => {
+                decoder.finish()?;
+                decoder.trailers()
+            }
+        };
+        if let Some(stated) = self.expected.content_md5.filter(|stated| *stated != sums.md5) {
+            return Err(bad_digest(checksum::CONTENT_MD5, &stated, &sums.md5));
+        }
+        let mut kept = Vec::new();
+        let mut trailers_used = 0;
+        for check in std::mem::take(&mut self.expected.checks) {
+            let value = match check.hasher {
+                Some(hasher) => hasher.finish(),
+                None => sums.value(check.algorithm).expect("it needs no hasher"),
+            };
+            if let Some(signed) = check.signed.filter(|signed| signed[..] != value) {
+                let found = value.try_into().expect("a SHA-256");
+                return Err(SourceError::PayloadHashMismatch { signed, found });
+            }
+            let stated = match check.stated {
+                Stated::Nothing => continue,
+                Stated::Kept => value.clone(),
+                Stated::Value(stated) => stated,
+                Stated::Trailer => {
+                    trailers_used += 1;
+                    stated_by_trailer(check.algorithm, trailers)?
+                }
+            };
+            if stated != value {
+                return Err(bad_digest(check.algorithm.name(), &stated, &value));
+            }
+            kept.push(Checksum { algorithm: check.algorithm, value, composite: false });
+        }
+        if trailers.len() > trailers_used {
+            return Err(SourceError::Trailers("a trailer was not announced"));
+        }
+        // Checks are used up: a second call must not find a body without any.
+        self.complete = false;
+        Ok(kept)
+    }
+}
+
+fn bad_digest(name: &'static str, stated: &[u8], found: &[u8]) -> SourceError {
+    SourceError::BadDigest { name, stated: stated.to_vec(), found: found.to_vec() }
+}
+
+fn stated_by_trailer(
+    algorithm: Algorithm,
+    trailers: &[(String, String)],
+) -> Result<Vec<u8>, SourceError> {
+    let name = checksum::header_name(algorithm);
+    let text = trailers.iter().find(|(trailer, _)| trailer == name).map(|(_, text)| text);
+    let text = text.ok_or(SourceError::Trailer(name))?;
+    checksum::parse(algorithm, text).ok_or(SourceError::TrailerValue(name))
+}
+
+#[cfg(test)]
+mod tests;

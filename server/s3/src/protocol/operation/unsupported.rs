@@ -1,0 +1,147 @@
+//! Rejects unsupported subresources and headers, and version IDs or part numbers on operations that
+//! take none.
+
+use http::{HeaderMap, Method};
+
+use super::{Operation, SUBRESOURCES};
+use crate::bucket::versioning::parse_name;
+use crate::error::Failure;
+use crate::object::encryption;
+use crate::protocol::target::{Parameter, Query, Target};
+
+/// Parameters that clients send without a value too.
+const PARAMETERS: [&str; 22] = [
+    "bucket-region",
+    "continuation-token",
+    "delimiter",
+    "encoding-type",
+    "fetch-owner",
+    "id",
+    "key-marker",
+    "list-type",
+    "marker",
+    "max-buckets",
+    "max-keys",
+    "max-parts",
+    "max-uploads",
+    "metadata",
+    "part-number-marker",
+    "partNumber",
+    "prefix",
+    "select-type",
+    "start-after",
+    "upload-id-marker",
+    "version-id-marker",
+    "versionId",
+];
+
+/// Headers that ask for more than is there; a star stands for any end. Those of encryption that are known are none of them.
+const HEADERS_NOT_IMPLEMENTED: [&str; 13] = [
+    "x-amz-copy-source-server*",
+    "x-amz-grant-*",
+    "x-amz-if-match-*",
+    "x-amz-rename-source*",
+    "x-amz-server-side-encryption*",
+    "x-amz-write-offset-bytes",
+    "x-minio-replication-encrypted*",
+    "x-minio-replication-server-side*",
+    "x-minio-replication-ssec*",
+    "x-minio-source-deletemarker",
+    "x-minio-source-etag",
+    "x-minio-source-mtime",
+    "x-minio-source-replication-*",
+];
+/// Not implemented, with a value or without.
+const LATER_SUBRESOURCES: [&str; 6] =
+    ["abac", "annotation", "annotations", "lambdaArn", "metadataConfiguration", "renameObject"];
+
+/// Rejects an unknown parameter without a value, which may be a newer subresource. Ignoring it
+/// would read, change or delete the bucket or object itself. Object reads are exempt, because web
+/// pages append `?download` or a cache-busting number.
+pub(super) fn refuse_unknown_subresource(
+    method: &Method,
+    is_object: bool,
+    query: &Query,
+) -> Result<(), Failure> {
+    let may_mean_nothing = is_object && matches!(*method, Method::GET | Method::HEAD);
+    let is_unknown = |one: &&Parameter| {
+        let name = one.name.as_str();
+        let is_signature = name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("x-"));
+        let is_known = SUBRESOURCES.contains(&name)
+            || PARAMETERS.contains(&name)
+            || (name == "suffix" && query.has("events"))
+            || name.starts_with("response-");
+        if LATER_SUBRESOURCES.contains(&name) {
+            return true;
+        }
+        one.value.is_empty() && !may_mean_nothing && !is_signature && !is_known
+    };
+    match query.iter().find(is_unknown) {
+        Some(one) => Err(Failure::not_implemented(&format!("The subresource '{}'", one.name))),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn refuse_headers(headers: &HeaderMap) -> Result<(), Failure> {
+    let is_refused = |name: &&str| {
+        HEADERS_NOT_IMPLEMENTED.iter().any(|pattern| match pattern.strip_suffix('*') {
+            Some(beginning) => name.starts_with(beginning),
+            None => name == pattern,
+        }) && !encryption::is_known(name)
+    };
+    match headers.keys().map(http::HeaderName::as_str).find(is_refused) {
+        Some(name) => Err(Failure::not_implemented(&format!("The header {name}"))),
+        None => Ok(()),
+    }
+}
+
+/// Rejects MinIO's header for reading inside a zip. Ignoring it would make the zip appear empty.
+pub(super) fn refuse_look_into_zip(
+    method: &Method,
+    target: &Target,
+    headers: &HeaderMap,
+) -> Result<(), Failure> {
+    let is_inside = || {
+        let name = target.key.as_deref().or(target.query.get("prefix").map(str::as_bytes));
+        name.is_some_and(|name| name.windows(5).any(|five| five == b".zip/"))
+    };
+    let is_asked = headers.get("x-minio-extract").is_some_and(|value| value == "true");
+    match is_asked && matches!(*method, Method::GET | Method::HEAD) && is_inside() {
+        true => Err(Failure::not_implemented("Reading inside a zip by x-minio-extract")),
+        false => Ok(()),
+    }
+}
+
+/// Checks that a version ID is well formed and that the operation accepts one.
+pub(super) fn check_version(operation: Operation, query: &Query) -> Result<(), Failure> {
+    let Some(name) = query.get("versionId") else { return Ok(()) };
+    parse_name(name)?;
+    match operation {
+        Operation::DeleteBucket
+        | Operation::PutObject
+        | Operation::PutTarball
+        | Operation::CopyObject
+        | Operation::CreateUpload
+        | Operation::PutPart
+        | Operation::CopyPart
+        | Operation::CompleteUpload
+        | Operation::AbortUpload
+        | Operation::ListParts => {
+            let text = "This operation does not accept a version-id.";
+            Err(Failure::argument("versionId", name, text))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Rejects a part number without an upload ID, which would otherwise write or delete the object
+/// itself.
+pub(super) fn check_part(operation: Operation, query: &Query) -> Result<(), Failure> {
+    match (operation, query.get("partNumber")) {
+        (Operation::PutObject | Operation::CopyObject | Operation::DeleteObject, Some(number)) => {
+            let text = "This operation does not accept partNumber without uploadId";
+            Err(Failure::argument("partNumber", number, text))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,326 @@
+//! Builds response headers and bodies. If an object cannot be read to its end, the connection is
+//! aborted, so a truncated body never appears complete.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_store::ObjectBody;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::LocalBoxStream;
+use http::header::{CONTENT_TYPE, HeaderName};
+use http::{HeaderValue, Response, StatusCode};
+use http_body::{Frame, SizeHint};
+
+use crate::limits::timeouts::Watch;
+use crate::stats::Flight;
+
+/// So many bytes of an object are sent before more are verified: they are still in the processor's second cache then.
+const WARM_BYTES: usize = 256 << 10;
+
+pub type Answer = Response<AnswerBody<ObjectBody>>;
+
+/// A response body. The request is in progress until the body is dropped.
+pub struct AnswerBody<S> {
+    content: Content<S>,
+    /// The size of a document that was built for this response. Object data is not counted here.
+    document_bytes: usize,
+    /// For a peer that pauses.
+    keeper: Option<Box<dyn Fn()>>,
+    watch: Option<Rc<Watch>>,
+    flight: Option<Flight>,
+}
+
+enum Content<S> {
+    /// `None` once it was taken.
+    Whole(Option<Bytes>),
+    Streamed {
+        next: Next<S>,
+        remaining: u64,
+        /// Bytes since the connection was last made to send.
+        warm: usize,
+    },
+    /// What happens, as it does, until the client leaves or the server stops.
+    Endless(LocalBoxStream<'static, Bytes>),
+    /// The stream ended, well or not.
+    Ended,
+}
+
+type Next<S> = Pin<Box<dyn Future<Output = (S, basalt_store::Result<Option<Bytes>>)>>>;
+
+/// Why a body was cut off.
+#[derive(Debug, thiserror::Error)]
+pub enum Broken {
+    #[error("the object cannot be read: {0}")]
+    Unreadable(basalt_store::Error),
+    #[error("the length of the object's data differs from the size in its record")]
+    Length,
+}
+
+impl<S: basalt_store::Body + 'static> AnswerBody<S> {
+    pub fn empty() -> Self {
+        Self::whole(Bytes::new())
+    }
+
+    pub fn whole(bytes: Bytes) -> Self {
+        Self::of(Content::Whole((!bytes.is_empty()).then_some(bytes)))
+    }
+
+    fn document(bytes: Bytes) -> Self {
+        let document_bytes = bytes.len();
+        let mut body = Self::whole(bytes);
+        body.document_bytes = document_bytes;
+        body
+    }
+
+    fn of(content: Content<S>) -> Self {
+        Self { content, document_bytes: 0, keeper: None, watch: None, flight: None }
+    }
+
+    pub fn document_bytes(&self) -> u64 {
+        self.document_bytes as u64
+    }
+
+    /// `length` bytes of `source`. The first of them are read before this returns, so that a body
+    /// that cannot be read at all is still an error with a status.
+    pub async fn streamed(mut source: S, length: u64) -> basalt_store::Result<Self> {
+        let first = source.next().await?.unwrap_or_default();
+        if first.len() as u64 == length {
+            return Ok(Self::whole(first));
+        }
+        let keeper = source.keeper();
+        let next = Box::pin(std::future::ready((source, Ok(Some(first)))));
+        let content = Content::Streamed { next, remaining: length, warm: 0 };
+        Ok(Self { content, document_bytes: 0, keeper, watch: None, flight: None })
+    }
+
+    pub fn endless(news: LocalBoxStream<'static, Bytes>) -> Self {
+        Self::of(Content::Endless(news))
+    }
+
+    /// The request ends, for `watch`, when this body is dropped.
+    pub fn ends_request_of(&mut self, watch: Rc<Watch>) {
+        watch.answer_begins(self.keeper.take());
+        self.watch = Some(watch);
+    }
+
+    /// The request is counted when this body is dropped.
+    pub fn ends(&mut self, flight: Flight) {
+        self.flight = Some(flight);
+    }
+}
+
+impl<S> Drop for AnswerBody<S> {
+    fn drop(&mut self) {
+        if let Some(watch) = &self.watch {
+            watch.request_ends();
+        }
+        let has_ended = matches!(self.content, Content::Whole(None) | Content::Ended);
+        if let (Some(flight), false) = (&self.flight, has_ended) {
+            flight.is_cut_off();
+        }
+    }
+}
+
+impl<S: basalt_store::Body + 'static> http_body::Body for AnswerBody<S> {
+    type Data = Bytes;
+    type Error = Broken;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        task: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {
+        let frame = ready!(self.poll_content(task));
+        if let (Some(flight), Some(Ok(bytes))) = (&self.flight, &frame) {
+            flight.sent(bytes.len());
+        }
+        Poll::Ready(frame.map(|bytes| bytes.map(Frame::data)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self.content, Content::Whole(None) | Content::Ended)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(match &self.content {
+            Content::Whole(bytes) => bytes.as_ref().map_or(0, |bytes| bytes.len() as u64),
+            Content::Streamed { remaining, .. } => *remaining,
+            Content::Endless(_) => return SizeHint::new(),
+            Content::Ended => 0,
+        })
+    }
+}
+
+impl<S: basalt_store::Body + 'static> AnswerBody<S> {
+    fn poll_content(&mut self, task: &mut Context<'_>) -> Poll<Option<Result<Bytes, Broken>>> {
+        let (next, remaining, warm) = match &mut self.content {
+            Content::Whole(bytes) => return Poll::Ready(bytes.take().map(Ok)),
+            Content::Ended => return Poll::Ready(None),
+            Content::Endless(news) => {
+                let stops = self.watch.as_ref().is_some_and(|watch| watch.is_stopping());
+                let next = if stops { None } else { ready!(news.poll_next_unpin(task)) };
+                if next.is_none() {
+                    self.content = Content::Ended;
+                }
+                return Poll::Ready(next.map(Ok));
+            }
+            Content::Streamed { next, remaining, warm } => (next, remaining, warm),
+        };
+        if *warm >= WARM_BYTES {
+            // hyper sends what it has when a body pauses.
+            *warm = 0;
+            task.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let (mut source, outcome) = ready!(next.as_mut().poll(task));
+        let outcome = match outcome {
+            Ok(Some(bytes)) => match remaining.checked_sub(bytes.len() as u64) {
+                Some(left) => Ok((bytes, left)),
+                None => Err(Broken::Length),
+            },
+            Ok(None) => Err(Broken::Length),
+            Err(error) => Err(Broken::Unreadable(error)),
+        };
+        match outcome {
+            Ok((bytes, 0)) => {
+                self.content = Content::Ended;
+                Poll::Ready(Some(Ok(bytes)))
+            }
+            Ok((bytes, left)) => {
+                *remaining = left;
+                *warm += bytes.len();
+                *next = Box::pin(async move {
+                    let outcome = source.next().await;
+                    (source, outcome)
+                });
+                Poll::Ready(Some(Ok(bytes)))
+            }
+            Err(broken) => {
+                tracing::error!(%broken, "response body aborted");
+                self.content = Content::Ended;
+                Poll::Ready(Some(Err(broken)))
+            }
+        }
+    }
+}
+
+pub fn empty(status: StatusCode) -> Answer {
+    let mut answer = Response::new(AnswerBody::empty());
+    *answer.status_mut() = status;
+    answer
+}
+
+pub fn xml(document: String) -> Answer {
+    let mut answer = Response::new(AnswerBody::document(Bytes::from(document)));
+    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+    answer
+}
+
+pub fn json(document: impl Into<Bytes>) -> Answer {
+    let mut answer = Response::new(AnswerBody::document(document.into()));
+    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    answer
+}
+
+pub fn text(text: String) -> Answer {
+    let mut answer = Response::new(AnswerBody::document(Bytes::from(text)));
+    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+    answer
+}
+
+/// Sets a header, or omits it if the value is invalid. Stored values may have been accepted by a
+/// different server version.
+pub fn set<B>(answer: &mut Response<B>, name: HeaderName, value: &str) {
+    match HeaderValue::from_bytes(value.as_bytes()) {
+        Ok(value) => {
+            answer.headers_mut().insert(name, value);
+        }
+        Err(_) => tracing::warn!(%name, "response header omitted: its value is not valid in HTTP"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use basalt_engine::units::SetIndex;
+    use http_body::Body;
+
+    use super::*;
+    use crate::limits::timeouts::Patience;
+    use crate::testing::{TestRuntime, run};
+
+    /// An object whose bytes are read in these pieces.
+    struct Pieces(VecDeque<basalt_store::Result<Bytes>>);
+
+    impl basalt_store::Body for Pieces {
+        async fn next(&mut self) -> basalt_store::Result<Option<Bytes>> {
+            self.0.pop_front().transpose()
+        }
+    }
+
+    const UNREADABLE: basalt_store::Error =
+        basalt_store::Error::Unreadable { set: SetIndex(0), short_by: 1 };
+
+    /// What a client would see: the bytes, and whether the connection was aborted.
+    fn send(
+        pieces: impl IntoIterator<Item = basalt_store::Result<&'static [u8]>>,
+        length: u64,
+    ) -> basalt_store::Result<(Vec<u8>, bool)> {
+        let pieces = pieces.into_iter().map(|piece| piece.map(Bytes::from_static)).collect();
+        let body = run(AnswerBody::<Pieces>::streamed(Pieces(pieces), length))?;
+        assert_eq!(body.size_hint().exact(), Some(length));
+        let mut body = std::pin::pin!(body);
+        let mut sent = Vec::new();
+        while !body.is_end_stream() {
+            let frame = std::future::poll_fn(|task| body.as_mut().poll_frame(task));
+            match run(frame) {
+                Some(Ok(frame)) => sent.extend_from_slice(frame.data_ref().expect("data")),
+                Some(Err(_)) => return Ok((sent, true)),
+                None => break,
+            }
+        }
+        Ok((sent, false))
+    }
+
+    #[test]
+    fn an_object_is_sent_whole() {
+        let hello: &[u8] = b"hello";
+        assert_eq!(send([Ok(hello)], 5), Ok((b"hello".to_vec(), false)));
+        let pieces: [basalt_store::Result<&[u8]>; 3] = [Ok(b"he"), Ok(b"l"), Ok(b"lo")];
+        assert_eq!(send(pieces, 5), Ok((b"hello".to_vec(), false)));
+    }
+
+    #[test]
+    fn a_short_body_is_never_passed_for_complete() {
+        let start: &[u8] = b"hel";
+        assert_eq!(send([Ok(start)], 5), Ok((b"hel".to_vec(), true)));
+        assert_eq!(send([Ok(start), Err(UNREADABLE)], 5), Ok((b"hel".to_vec(), true)));
+        let long: &[u8] = b"lots";
+        assert_eq!(send([Ok(start), Ok(long)], 5), Ok((b"hel".to_vec(), true)));
+        assert_eq!(send([], 5), Ok((Vec::new(), true)));
+    }
+
+    #[test]
+    fn what_has_no_end_ends_when_the_server_stops() {
+        let runtime = TestRuntime::default();
+        let watch = Rc::new(Watch::new(runtime.handle(), Patience::default()));
+        let news = futures_util::stream::repeat(Bytes::from_static(b"news")).boxed_local();
+        let mut body = AnswerBody::<Pieces>::endless(news);
+        body.ends_request_of(Rc::clone(&watch));
+        assert_eq!(body.size_hint().exact(), None);
+        let mut next = || run(std::future::poll_fn(|task| Pin::new(&mut body).poll_frame(task)));
+        assert!(next().is_some() && next().is_some());
+        watch.ends_endless();
+        assert!(next().is_none());
+    }
+
+    #[test]
+    fn what_cannot_be_read_at_all_is_an_error_with_a_status() {
+        assert_eq!(send([Err(UNREADABLE)], 5), Err(UNREADABLE));
+    }
+}

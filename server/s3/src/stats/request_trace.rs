@@ -1,0 +1,76 @@
+//! Records the trace of a request, from its head to the last response byte. A trace is created only
+//! if it has a subscriber.
+
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_notify::trace::{Answered, Headers, Onlookers, Service, Signer, Trace, redact};
+use http::request::Parts;
+use http::{Method, StatusCode};
+
+use crate::error::Failure;
+
+pub struct Traced {
+    trace: RefCell<Trace>,
+    began: Moment,
+    runtime: RuntimeHandle,
+    onlookers: Rc<Onlookers>,
+}
+
+impl Traced {
+    pub fn new(trace: Trace, runtime: RuntimeHandle, onlookers: Rc<Onlookers>) -> Self {
+        Self { trace: RefCell::new(trace), began: runtime.now(), runtime, onlookers }
+    }
+
+    pub fn is_signed_by(&self, signer: Option<Signer>) {
+        self.trace.borrow_mut().signer = signer;
+    }
+
+    /// Records the operation named in the request body.
+    pub fn asks_for(&self, api: &str) {
+        api.clone_into(&mut self.trace.borrow_mut().asked.api);
+    }
+
+    /// Records the key of a POST upload.
+    pub(crate) fn is_about(&self, key: &[u8]) {
+        self.trace.borrow_mut().asked.key = Some(String::from_utf8_lossy(key).into_owned());
+    }
+
+    /// Records one of the keys named in the request body.
+    pub fn names(&self, key: &str, version: Option<&str>) {
+        let object = (key.to_owned(), version.map(str::to_owned));
+        self.trace.borrow_mut().asked.objects.push(object);
+    }
+
+    pub fn fails(&self, failure: &Failure) {
+        let error = format!("{}: {}", failure.code.name(), failure.message);
+        let mut trace = self.trace.borrow_mut();
+        trace.error = Some(error);
+        // An anonymous request that fails may be a presigned URL that was encoded twice, and is still valid.
+        if trace.signer.is_none() {
+            trace.path = redact::without_presigned_query(&trace.path);
+            trace.asked.key = trace.asked.key.as_deref().map(redact::without_presigned_query);
+        }
+    }
+
+    pub fn is_answered(&self, status: StatusCode, headers: Headers) {
+        let after = self.runtime.now().since(self.began);
+        let answered = Answered { status: status.as_u16(), headers, after };
+        self.trace.borrow_mut().answered = Some(answered);
+    }
+
+    /// Finishes the trace with the sizes of the request and response bodies.
+    pub fn ends(self, received_bytes: u64, sent_bytes: u64) {
+        let now = self.runtime.now();
+        let mut trace = self.trace.into_inner();
+        trace.lasted = now.since(self.began);
+        trace.received_bytes = received_bytes;
+        trace.sent_bytes = sent_bytes;
+        self.onlookers.see(now, &trace);
+    }
+}

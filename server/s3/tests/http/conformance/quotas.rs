@@ -1,0 +1,68 @@
+//! Tests which requests a bucket quota rejects, and when it accepts them again.
+
+use std::time::Duration;
+
+use basalt_fixture::admin::{ROOT, answer, ask};
+use basalt_fixture::requests::{begin, complete, put_part};
+use basalt_fixture::world::{refused, world};
+use basalt_store::testing::settle_all;
+use serde_json::json;
+
+const MIB: usize = 1 << 20;
+
+#[test]
+fn a_bucket_takes_what_its_quota_leaves() {
+    let world = world();
+    let set = |size: usize| {
+        let quota = json!({"size": size * MIB, "quotatype": "hard"}).to_string();
+        answer(&world, ROOT, ("PUT", "set-bucket-quota?bucket=bucket"), quota.as_bytes()).status
+    };
+    let put =
+        |key: &str, bytes: usize| world.ask("PUT", &format!("/bucket/{key}"), &[], &vec![7; bytes]);
+    assert_eq!((put("before", 6 * MIB).status, set(12)), (200, 200));
+    assert_eq!(put("a", 6 * MIB).status, 200, "it is full now");
+    refused(&put("b", 1), 400, "XMinioAdminBucketQuotaExceeded");
+    assert_eq!(put("b", 0).status, 200);
+    assert_eq!(put("a", 6 * MIB).status, 200, "it takes the place of what was there");
+    refused(&put("a", 6 * MIB + 1), 400, "XMinioAdminBucketQuotaExceeded");
+    let upload = begin(&world, "parts", &[]);
+    let part = put_part(&world, "parts", &upload, 1, b"one part");
+    refused(&part, 400, "XMinioAdminBucketQuotaExceeded");
+
+    assert_eq!(world.ask("DELETE", "/bucket/before", &[], b"").status, 204);
+    let [one, two] = [1, 2].map(|number| {
+        put_part(&world, "parts", &upload, number, &vec![7; (8 - 3 * number as usize) * MIB])
+    });
+    assert_eq!((one.status, two.status), (200, 200), "each would have room");
+    let parts = [(1, one.header("etag")), (2, two.header("etag"))];
+    refused(&complete(&world, "parts", &upload, &parts), 400, "XMinioAdminBucketQuotaExceeded");
+    assert_eq!(set(13), 200);
+    assert_eq!(complete(&world, "parts", &upload, &parts).status, 200);
+
+    let told = ask(&world, ROOT, "GET", "accountinfo").document;
+    let bucket = &told["Buckets"][0];
+    assert_eq!((&bucket["size"], &bucket["objects"]), (&json!(13 * MIB), &json!(3)));
+    assert_eq!(bucket["details"]["quota"]["size"], 13 * MIB);
+    assert_eq!(set(0), 200);
+    assert_eq!(put("b", 1).status, 200);
+    let strange = answer(&world, ROOT, ("PUT", "set-bucket-quota?bucket=none"), b"{}");
+    assert_eq!(strange.status, 404);
+}
+
+#[test]
+fn a_full_bucket_is_full_to_all_who_come_together_to_a_core_that_knows_nothing() {
+    let world = world();
+    assert_eq!(world.ask("PUT", "/bucket/all", &[], &[7; 1000]).status, 200);
+    // Drives count an object once they have its certificate, which a slow drive delays.
+    let store = world.store.clone();
+    world.simulation.block_on(&world.runtime, async move { settle_all(&store).await });
+    let quota = json!({"size": 1000, "quotatype": "hard"}).to_string();
+    let set = answer(&world, ROOT, ("PUT", "set-bucket-quota?bucket=bucket"), quota.as_bytes());
+    assert_eq!(set.status, 200);
+    world.delay_requests(Duration::from_millis(20));
+    let paths: Vec<String> = (0..16).map(|number| format!("/bucket/{number}")).collect();
+    let pipes: Vec<_> = paths.iter().map(|path| world.begin("PUT", path, &[], b"more")).collect();
+    for pipe in pipes {
+        refused(&world.end(pipe), 400, "XMinioAdminBucketQuotaExceeded");
+    }
+}

@@ -1,0 +1,21 @@
+//! Tests of the S3 API over HTTP.
+
+mod attributes;
+mod auth;
+mod bucket_policy;
+mod configuration;
+mod conformance;
+mod defaults;
+mod encryption;
+mod events;
+mod lifecycle;
+mod lock;
+mod multipart;
+mod operations;
+mod post;
+mod sigv2;
+mod tagging;
+mod tarball;
+mod uploads;
+mod veeam;
+mod versioning;

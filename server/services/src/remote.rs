@@ -1,0 +1,286 @@
+//! Signs, sends and retries requests to a replication target or tier, and classifies the responses.
+//! Redirects are not followed, because a signature is valid for one host.
+//!
+//! Invariant: a request whose body stalls times out, whatever the body's length.
+
+mod addressing;
+
+use std::fmt;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::handle::RuntimeHandle;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::RemoteTarget;
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::protocol::target::Target;
+use basalt_s3::signature::sigv4::{
+    ALGORITHM, Scope, Signed, SigningKey, UNSIGNED_PAYLOAD, hex_into,
+};
+use basalt_s3::xml;
+use basalt_transport::outbound::{
+    self, Cause, Errand, Fault, Flow, Response, Retries, Route, Transport, is_transient,
+    within_limit,
+};
+use basalt_wire::date;
+use basalt_wire::percent::encode_into;
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
+
+use addressing::Address;
+
+pub(super) use addressing::region_of_location;
+
+/// For an answer, and for the next bytes of a body to be taken.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// For an answer that a target may have to work for: after a long body, or to a completion or a copy.
+const LONG_PATIENCE: Duration = Duration::from_secs(120);
+const BODY_PATIENCE: Duration = Duration::from_secs(7 * 24 * 3600);
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RETRIES: Retries = Retries::new(5, Duration::from_secs(20));
+/// Errors that S3 asks clients to retry, also when their status is 200 or 400.
+const TRANSIENT_CODES: [&str; 3] = ["InternalError", "RequestTimeout", "SlowDown"];
+/// What says that every other request would fail too.
+const CODES_OF_ALL: [&str; 5] = [
+    "AuthorizationHeaderMalformed",
+    "InvalidAccessKeyId",
+    "NoSuchBucket",
+    "RequestTimeTooSkewed",
+    "SignatureDoesNotMatch",
+];
+
+#[derive(Clone)]
+pub(crate) struct Call {
+    method: Method,
+    key: Bytes,
+    query: String,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Bytes,
+    pub(crate) answer_bytes_max: usize,
+    /// Whether the request may arrive twice.
+    pub(crate) is_idempotent: bool,
+    pub(crate) retries: Retries,
+}
+
+impl Call {
+    pub(crate) fn of_bucket(method: Method, subresource: &str) -> Self {
+        Self::of_object(method, &Bytes::new(), format!("{subresource}="))
+    }
+
+    pub(crate) fn of_object(method: Method, key: &Bytes, query: String) -> Self {
+        let (headers, body) = (HeaderMap::new(), Bytes::new());
+        Self {
+            is_idempotent: method.is_idempotent(),
+            retries: RETRIES,
+            method,
+            key: key.clone(),
+            query,
+            headers,
+            body,
+            answer_bytes_max: ANSWER_BYTES_MAX,
+        }
+    }
+
+    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), Trouble> {
+        let unfit = || Trouble::own(format!("{name} cannot be sent as an HTTP header"));
+        let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| unfit())?;
+        self.headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| unfit())?);
+        Ok(())
+    }
+}
+
+/// The reason why a remote request failed.
+#[derive(Clone, Default, Debug)]
+pub struct Trouble {
+    /// Of the target's answer, if there was one.
+    pub(crate) status: Option<StatusCode>,
+    pub(crate) code: String,
+    /// For which the target wants requests signed, where it says so.
+    pub(crate) region: String,
+    /// It is not about what was sent: the target takes nothing now.
+    pub(crate) is_of_target: bool,
+    reason: String,
+}
+
+impl Trouble {
+    /// Creates an error that does not indicate an unavailable target.
+    pub(crate) fn own(reason: impl fmt::Display) -> Self {
+        Self { reason: reason.to_string(), ..Self::default() }
+    }
+
+    pub(crate) fn of_target(reason: impl fmt::Display) -> Self {
+        Self { is_of_target: true, ..Self::own(reason) }
+    }
+
+    fn of_answer(answer: &Response) -> Option<Self> {
+        let error = xml::parse(&answer.body, "Error").ok();
+        // S3 may say 200 before it knows.
+        if answer.status.is_success() && error.is_none() {
+            return None;
+        }
+        // Administration refuses in JSON.
+        let json: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let text = |name: &str| {
+            let said = error.as_ref().and_then(|error| error.child_text(name));
+            said.or(json[name].as_str()).unwrap_or_default()
+        };
+        let (status, code) = (answer.status, text("Code"));
+        let is_down = status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED;
+        let reason =
+            format!("the remote server returned {} {code} {}", status.as_u16(), text("Message"));
+        let header =
+            answer.headers.get("x-amz-bucket-region").and_then(|value| value.to_str().ok());
+        let region =
+            header.into_iter().chain([text("Region")]).find(|it| addressing::is_region(it));
+        let reason = match region {
+            Some(region) if status.is_redirection() => {
+                format!("{} (the bucket is in the region {region})", reason.trim())
+            }
+            _ => reason,
+        };
+        Some(Self {
+            status: Some(status),
+            code: code.to_owned(),
+            region: region.unwrap_or_default().to_owned(),
+            is_of_target: is_down || status.is_redirection() || CODES_OF_ALL.contains(&code),
+            reason: reason.trim().chars().filter(|one| !one.is_control()).take(400).collect(),
+        })
+    }
+}
+
+impl fmt::Display for Trouble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.reason)
+    }
+}
+
+/// The means by which a core sends requests to other S3 stores.
+#[derive(Clone)]
+pub struct RemoteClient {
+    pub runtime: RuntimeHandle,
+    pub errands: Rc<dyn Transport>,
+}
+
+pub(crate) struct Remote<'a> {
+    pub(crate) client: &'a RemoteClient,
+    pub(crate) target: &'a RemoteTarget,
+}
+
+impl Remote<'_> {
+    /// Bucket and key, as `x-amz-copy-source` has them.
+    pub(crate) fn path(&self, key: &[u8]) -> String {
+        format!("/{}/{}", self.target.bucket, encoded_key(key))
+    }
+
+    pub(crate) async fn ask(&self, call: Call) -> Result<Response, Trouble> {
+        self.upload(call, async || Ok(None)).await
+    }
+
+    /// As [`Self::ask`] with a streamed body, which `open` produces for each attempt.
+    pub(crate) async fn upload(
+        &self,
+        call: Call,
+        open: impl AsyncFn() -> Result<Option<Flow>, Trouble>,
+    ) -> Result<Response, Trouble> {
+        let (mut retries, is_idempotent) = (call.retries, call.is_idempotent);
+        loop {
+            let flow = open().await?;
+            let outcome = self.send(self.errand(call.clone(), flow.clone())?, is_idempotent).await;
+            if let Some(fault) = flow.and_then(|flow| flow.fault().map(Trouble::own)) {
+                return Err(fault);
+            }
+            let trouble = match &outcome {
+                Ok(answer) => match Trouble::of_answer(answer) {
+                    Some(trouble) => trouble,
+                    None => return Ok(answer.clone()),
+                },
+                Err(fault) => Trouble::of_target(&fault.reason),
+            };
+            let may_retry = is_transient(&outcome, is_idempotent)
+                || (is_idempotent && TRANSIENT_CODES.contains(&trouble.code.as_str()));
+            let runtime = &self.client.runtime;
+            if !may_retry || !retries.wait(runtime, outcome.as_ref().ok()).await {
+                return Err(trouble);
+            }
+        }
+    }
+
+    /// One attempt.
+    async fn send(&self, errand: Errand, is_idempotent: bool) -> Result<Response, Fault> {
+        let (flow, runtime) = (errand.flow.clone(), &self.client.runtime);
+        let stall = async {
+            let Some(flow) = &flow else { return std::future::pending().await };
+            loop {
+                let before = flow.left();
+                runtime.sleep(if before == 0 { LONG_PATIENCE } else { PATIENCE }).await;
+                if flow.left() == before {
+                    return;
+                }
+            }
+        };
+        let (route, bytes_max) =
+            (Route { scope: outbound::Scope::Any, is_idempotent }, errand.answer_bytes_max);
+        match select(self.client.errands.send(errand, route), pin!(stall)).await {
+            Either::Left((answer, _)) => within_limit(answer?, bytes_max),
+            Either::Right(_) => Err(Fault::new(
+                Cause::Final,
+                "the remote server stopped reading the request body, or did not respond",
+            )),
+        }
+    }
+
+    fn errand(&self, mut call: Call, flow: Option<Flow>) -> Result<Errand, Trouble> {
+        let target = self.target;
+        let Address { host, bucket_path, region } = Address::of(target);
+        let path = format!("{bucket_path}/{}", encoded_key(&call.key));
+        let scheme = if target.is_secure { "https" } else { "http" };
+        let to = format!("{scheme}://{host}{path}?{}", call.query);
+        let to: Uri = to.parse().map_err(Trouble::own)?;
+        let timestamp = date::compact(self.client.runtime.wall().0);
+        let scope = Scope { timestamp, region: region.to_owned(), service: "s3" };
+        call.set(HOST.as_str(), &host)?;
+        call.set("x-amz-date", &scope.timestamp)?;
+        call.set("x-amz-content-sha256", UNSIGNED_PAYLOAD)?;
+        let mut names: Vec<&str> = call.headers.keys().map(HeaderName::as_str).collect();
+        names.sort_unstable();
+        let parsed = Target::parse("/", Some(&call.query));
+        let signed = Signed {
+            method: call.method.as_str(),
+            raw_path: &path,
+            query: &parsed.map_err(|failure| Trouble::own(failure.message))?.query,
+            headers: &call.headers,
+            header_names: &names,
+            payload: UNSIGNED_PAYLOAD,
+        };
+        let mut authorization = format!(
+            "{ALGORITHM} Credential={}/{}/{region}/s3/aws4_request, SignedHeaders={}, Signature=",
+            target.access_key,
+            scope.day(),
+            names.join(";"),
+        );
+        let key = SigningKey::derive(target.secret.reveal(), &scope);
+        hex_into(&key.sign(&signed.string_to_sign(&scope)), &mut authorization);
+        call.set(AUTHORIZATION.as_str(), &authorization)?;
+        let Call { method, mut headers, body, answer_bytes_max, .. } = call;
+        let writes = matches!(method, Method::PUT | Method::POST);
+        if writes {
+            headers
+                .insert(CONTENT_LENGTH, flow.as_ref().map_or(body.len() as u64, Flow::left).into());
+        }
+        let patience = match flow {
+            Some(_) => BODY_PATIENCE,
+            None if writes || answer_bytes_max > ANSWER_BYTES_MAX => LONG_PATIENCE,
+            None => PATIENCE,
+        };
+        Ok(Errand { method, to, headers, body, flow, answer_bytes_max, patience })
+    }
+}
+
+fn encoded_key(key: &[u8]) -> String {
+    let mut encoded = Vec::new();
+    encode_into(key, true, &mut encoded);
+    String::from_utf8(encoded).expect("ASCII")
+}

@@ -1,0 +1,459 @@
+//! Schedules pending replication. The sender cycles through the drives' pending entries, works on
+//! several keys at once, and retries failures with increasing backoff.
+//!
+//! Invariants: one task handles each key, oldest version first. A version is not sent to a target
+//! while an older one is pending for it. The sender holds only backoff state and statistics, so it
+//! may stop at any time.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::unfinished::Unfinished;
+use basalt_engine::units::Incarnation;
+use basalt_iam::identity::{Identities, RemoteTarget};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::bucket::replication::config::ReplicationConfig;
+use basalt_s3::bucket::replication::stats::Unwritten;
+use basalt_s3::stats::Replicated;
+use basalt_store::rules::replication::{Rules, TargetId, Targets};
+use basalt_store::{Bucket, Debt, OwedRemoval, Owing, Result, Store, Subject, Sweep};
+use bytes::Bytes;
+use futures_channel::mpsc;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+
+use super::transfer::{Sending, Sent};
+use crate::remote::{Remote, RemoteClient, Trouble};
+
+const KEYS_IN_FLIGHT: usize = 16;
+/// Between two looks at what is pending, where the last has seen all of it.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Between two pages of a backlog of which nothing arrives.
+const REST: Duration = Duration::from_millis(100);
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+/// Of a key; each target has its own.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+const PAUSES_MAX: usize = 20_000;
+/// For so long a target is gone by as it was read.
+const TARGET_LASTS: Duration = Duration::from_secs(2);
+/// The log tells of one kind of refusal by one target so often.
+const TOLD_EVERY: Duration = Duration::from_secs(3600);
+/// A removal that has not happened after this was refused, or its request has failed.
+const REMOVAL_TAKES_MS: u64 = 3600 * 1000;
+
+/// An increasing retry delay.
+#[derive(Clone, Copy)]
+struct Pause {
+    length: Duration,
+    until: Moment,
+}
+
+impl Pause {
+    fn after(former: Option<Self>, max: Duration, now: Moment) -> Self {
+        let length = former.map_or(FIRST_PAUSE, |former| former.length * 2).min(max);
+        Self { length, until: now.plus(length) }
+    }
+}
+
+/// The backoff and logging state of one target.
+#[derive(Default)]
+struct Link {
+    target: Option<(Rc<RemoteTarget>, Moment)>,
+    /// While it takes nothing.
+    pause: Option<Pause>,
+    told: BTreeMap<String, Moment>,
+}
+
+struct Sender {
+    server: Rc<Replicator>,
+    /// The keys that are worked on; the empty one stands for the catching up.
+    busy: RefCell<BTreeSet<(Incarnation, Bytes)>>,
+    pauses: RefCell<BTreeMap<Owing, Pause>>,
+    links: RefCell<BTreeMap<(Incarnation, TargetId), Link>>,
+    unwritten: RefCell<BTreeMap<String, BTreeMap<TargetId, Unwritten>>>,
+    has_got_on: Cell<bool>,
+}
+
+/// A bucket and its rules at the start of a pass.
+struct Source {
+    bucket: Bucket,
+    /// None where the bucket has no more.
+    rules: Rc<Rules>,
+}
+
+/// The operation to replicate to a target.
+#[derive(Clone, Copy)]
+enum Task<'a> {
+    Version(&'a Debt),
+    Removal { name: &'a str, alias: &'a str },
+}
+
+/// Bucket replication to remote targets.
+pub struct Replicator {
+    pub store: Store,
+    pub identities: Identities,
+    pub replication: Rc<ReplicationConfig>,
+    pub client: RemoteClient,
+    /// Versions that this core has sent, or failed to send.
+    pub replicated: Cell<Replicated>,
+}
+
+impl Replicator {
+    /// Runs for as long as the core does, and sends while it `is_in_charge`.
+    pub async fn replicate_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
+        let runtime = self.store.runtime().clone();
+        let sender = Rc::new(Sender {
+            server: self,
+            busy: RefCell::default(),
+            pauses: RefCell::default(),
+            links: RefCell::default(),
+            unwritten: RefCell::default(),
+            has_got_on: Cell::new(false),
+        });
+        let (room, mut rooms) = mpsc::unbounded();
+        let give_back = move || room.unbounded_send(()).unwrap_or_default();
+        (0..KEYS_IN_FLIGHT).for_each(|_| give_back());
+        let (mut sweep, mut names) = (Sweep::default(), BTreeMap::new());
+        let mut written = runtime.now();
+        loop {
+            let found = match is_in_charge().await {
+                true => sweep.turn(&sender.server.store).await,
+                false => Vec::new(),
+            };
+            let is_under_way = sweep.is_under_way() && !found.is_empty();
+            let found: Vec<Owing> =
+                found.into_iter().filter(|owing| sender.is_due(owing)).collect();
+            for owings in found.chunk_by(|one, next| one.bucket == next.bucket) {
+                let Some(source) = sender.source(owings[0].bucket, &mut names).await else {
+                    continue;
+                };
+                for owing in owings {
+                    rooms.next().await;
+                    let (sender, source) = (Rc::clone(&sender), Rc::clone(&source));
+                    let (owing, give_back) = (owing.clone(), give_back.clone());
+                    runtime.spawn(async move {
+                        let _room = Unfinished::new(give_back);
+                        Box::pin(sender.work(&source, owing)).await;
+                    });
+                }
+            }
+            if runtime.now().since(written) >= INTERVAL {
+                sender.write_figures().await;
+                written = runtime.now();
+            }
+            match (is_under_way, sender.has_got_on.take()) {
+                (true, true) => {}
+                (false, false) => runtime.sleep(INTERVAL).await,
+                _ => runtime.sleep(REST).await,
+            }
+        }
+    }
+}
+
+impl Sender {
+    fn now(&self) -> Moment {
+        self.server.store.runtime().now()
+    }
+
+    fn is_due(&self, owing: &Owing) -> bool {
+        self.pauses.borrow().get(owing).is_none_or(|pause| pause.until <= self.now())
+    }
+
+    /// `None` where nothing can be done for the bucket now. `names` are those that buckets were found to have.
+    async fn source(
+        &self,
+        incarnation: Incarnation,
+        names: &mut BTreeMap<Incarnation, String>,
+    ) -> Option<Rc<Source>> {
+        // That the first set cannot be read is logged by who watches its drives.
+        let store = &self.server.store;
+        if !names.contains_key(&incarnation) {
+            let buckets = store.buckets().await.ok()?;
+            *names = buckets.into_iter().map(|bucket| (bucket.incarnation, bucket.name)).collect();
+            self.links.borrow_mut().retain(|(bucket, _), _| names.contains_key(bucket));
+        }
+        let bucket = store.bucket(names.get(&incarnation)?).await.ok()?;
+        let rules = store.replication(&bucket).await.ok()?.unwrap_or_default();
+        (bucket.incarnation == incarnation).then(|| Rc::new(Source { bucket, rules }))
+    }
+
+    async fn work(&self, source: &Source, owing: Owing) {
+        let (store, bucket) = (&self.server.store, &source.bucket);
+        let outcome = match &owing.subject {
+            Subject::Versions(key) => {
+                self.alone(bucket, key, self.send_versions(source, key)).await
+            }
+            Subject::Removal(chore) => self.send_removal(source, chore).await,
+            Subject::CatchingUp => {
+                self.alone(bucket, &Bytes::new(), store.catch_up_with_rules(bucket)).await
+            }
+        };
+        let (mut pauses, now) = (self.pauses.borrow_mut(), self.now());
+        match &outcome {
+            Err(error) if owing.subject == Subject::CatchingUp && !pauses.contains_key(&owing) => {
+                tracing::warn!(bucket = bucket.name, %error, "replication of existing versions is delayed and \
+                    will be retried; lifecycle rules wait for it");
+            }
+            Err(error) => {
+                let name = match &owing.subject {
+                    Subject::Versions(key) => &key[..],
+                    Subject::Removal(chore) => chore.as_bytes(),
+                    Subject::CatchingUp => b"",
+                };
+                store.set_aside("replication", (&bucket.name, name), error);
+            }
+            Ok(_) => {}
+        }
+        match outcome {
+            Ok(None) => {}
+            Ok(Some(true)) => {
+                self.has_got_on.set(true);
+                pauses.remove(&owing);
+            }
+            Ok(Some(false)) | Err(_) => {
+                if pauses.len() >= PAUSES_MAX {
+                    pauses.clear();
+                }
+                let pause = Pause::after(pauses.get(&owing).copied(), PAUSE_MAX, now);
+                pauses.insert(owing, pause);
+            }
+        }
+    }
+
+    /// `None` where another task is at the key. Otherwise whether the `work` got on.
+    async fn alone(
+        &self,
+        bucket: &Bucket,
+        key: &Bytes,
+        work: impl Future<Output = Result<bool>>,
+    ) -> Result<Option<bool>> {
+        let claim = (bucket.incarnation, key.clone());
+        if !self.busy.borrow_mut().insert(claim.clone()) {
+            return Ok(None);
+        }
+        // However the work ends.
+        let _claim = Unfinished::new(|| drop(self.busy.borrow_mut().take(&claim)));
+        work.await.map(Some)
+    }
+
+    /// Those of `owed` that no rule names any more. A write may have gone by newer rules than the turn has.
+    async fn unnamed(&self, source: &Source, owed: &Targets) -> Result<Targets> {
+        if owed.is_subset(&source.rules.targets()) {
+            return Ok(Targets::new());
+        }
+        Ok(owed - &self.present_rules(source).await?.targets())
+    }
+
+    async fn present_rules(&self, source: &Source) -> Result<Rc<Rules>> {
+        let store = &self.server.store;
+        let rules = store.replication(&store.bucket(&source.bucket.name).await?).await?;
+        Ok(rules.unwrap_or_default())
+    }
+
+    async fn send_versions(&self, source: &Source, key: &Bytes) -> Result<bool> {
+        let (store, bucket) = (&self.server.store, &source.bucket);
+        let (mut behind, mut has_got_on) = (Targets::new(), false);
+        for debt in store.debts(bucket, key).await? {
+            let (mut arrived, mut has_failed) = (Targets::new(), false);
+            let mut void = self.unnamed(source, &debt.owed).await?;
+            let targets = &(&debt.owed - &void) - &behind;
+            for (target, sent) in self.send(source, key, &targets, Task::Version(&debt)).await {
+                match sent {
+                    Some(Ok(Sent::Arrived(_))) => drop(arrived.insert(target)),
+                    Some(Ok(Sent::Void)) => drop(void.insert(target)),
+                    unsent => {
+                        has_failed |= unsent.is_some();
+                        if !debt.is_replica && !debt.arrived.contains(&target) {
+                            behind.insert(target);
+                        }
+                    }
+                }
+            }
+            store.note_debt((bucket, key), &debt, (&arrived, &void), has_failed).await?;
+            has_got_on |= !arrived.is_empty() || !void.is_empty();
+        }
+        Ok(has_got_on)
+    }
+
+    async fn send_removal(&self, source: &Source, chore: &str) -> Result<Option<bool>> {
+        let (store, bucket) = (&self.server.store, &source.bucket);
+        let Some(removal) = store.owed_removal(bucket, chore).await? else {
+            return Ok(Some(false));
+        };
+        let key = Bytes::from(removal.key.clone());
+        let send = async {
+            let mut owed = &removal.owed - &self.unnamed(source, &removal.owed).await?;
+            if owed != removal.owed {
+                // The sites are other targets when their bucket has another life.
+                owed.extend(self.present_rules(source).await?.sites());
+            }
+            let is_for_sites = !owed.is_disjoint(&source.rules.sites());
+            if store.has_removed(bucket, &removal, is_for_sites).await? {
+                let task = Task::Removal { name: &removal.name, alias: &removal.alias };
+                for (target, sent) in self.send(source, &key, &owed, task).await {
+                    if matches!(sent, Some(Ok(_))) {
+                        owed.remove(&target);
+                    }
+                }
+            } else if self.server.store.runtime().wall().0 > removal.asked_ms + REMOVAL_TAKES_MS {
+                owed.clear();
+            }
+            if owed == removal.owed {
+                return Ok(false);
+            }
+            store.note_removal(bucket, chore, &OwedRemoval { owed, ..removal }).await.map(|()| true)
+        };
+        self.alone(bucket, &key, send).await
+    }
+
+    /// To all at the same time. `None` for a target that is not tried now.
+    async fn send(
+        &self,
+        source: &Source,
+        key: &Bytes,
+        targets: &Targets,
+        task: Task<'_>,
+    ) -> Vec<(TargetId, Option<std::result::Result<Sent, Trouble>>)> {
+        let (bucket, rules) = (&source.bucket, &*source.rules);
+        let to_one = async |id: TargetId| {
+            if rules.is_paused(id) || !self.may_try(bucket, id) {
+                return None;
+            }
+            let target = self.target(bucket, id).await;
+            let sent = match &target {
+                Ok(target) => {
+                    let remote = Remote { client: &self.server.client, target };
+                    let sending = Sending {
+                        store: &self.server.store,
+                        remote,
+                        target: id,
+                        rules,
+                        bucket,
+                        key,
+                    };
+                    match task {
+                        Task::Version(debt) => sending.version(debt).await,
+                        Task::Removal { name, alias } => sending.removal(name, alias).await,
+                    }
+                }
+                Err(trouble) => Err(trouble.clone()),
+            };
+            self.note((bucket, key), (id, target.ok().as_deref()), &sent);
+            self.count(bucket, id, task, &sent);
+            Some(sent)
+        };
+        let sent = join_all(targets.iter().map(|id| to_one(*id))).await;
+        targets.iter().copied().zip(sent).collect()
+    }
+
+    /// After its pause one tries a target, and the others go on waiting.
+    fn may_try(&self, bucket: &Bucket, id: TargetId) -> bool {
+        let (mut links, now) = (self.links.borrow_mut(), self.now());
+        let link = links.entry((bucket.incarnation, id)).or_default();
+        let max = link.target.as_ref().map(|(target, _)| Duration::from_secs(target.pause_max_s));
+        match link.pause {
+            Some(pause) if now < pause.until => return false,
+            Some(_) => link.pause = Some(Pause::after(link.pause, max.unwrap_or(PAUSE_MAX), now)),
+            None => {}
+        }
+        true
+    }
+
+    pub(crate) async fn target(
+        &self,
+        bucket: &Bucket,
+        id: TargetId,
+    ) -> std::result::Result<Rc<RemoteTarget>, Trouble> {
+        let (link, now) = ((bucket.incarnation, id), self.now());
+        let known = self.links.borrow().get(&link).and_then(|link| link.target.clone());
+        if let Some((target, _)) = known.filter(|(_, read)| now.since(*read) < TARGET_LASTS) {
+            return Ok(target);
+        }
+        let target = self.server.replication.target(bucket, id).await;
+        let target = Rc::new(target.map_err(|failure| Trouble::of_target(failure.message))?);
+        self.links.borrow_mut().entry(link).or_default().target = Some((Rc::clone(&target), now));
+        Ok(target)
+    }
+
+    /// Lets a target pause or go on, and tells the operator what is new.
+    fn note(
+        &self,
+        (bucket, key): (&Bucket, &Bytes),
+        (id, target): (TargetId, Option<&RemoteTarget>),
+        sent: &std::result::Result<Sent, Trouble>,
+    ) {
+        let (mut links, now) = (self.links.borrow_mut(), self.now());
+        let link = links.entry((bucket.incarnation, id)).or_default();
+        let target =
+            target.map_or(id.to_string(), |one| format!("{}/{}", one.endpoint, one.bucket));
+        let bucket = &bucket.name;
+        match sent {
+            Err(trouble) if trouble.is_of_target => {
+                if link.pause.is_none() {
+                    link.pause = Some(Pause::after(None, PAUSE_MAX, now));
+                    tracing::warn!(
+                        bucket,
+                        target,
+                        "replication paused until the target accepts requests again: {trouble}"
+                    );
+                }
+            }
+            Err(trouble) => {
+                if trouble.status.is_some() {
+                    link.pause = None;
+                }
+                link.told.retain(|_, told| now.since(*told) < TOLD_EVERY);
+                if !link.told.contains_key(&trouble.code) {
+                    link.told.insert(trouble.code.clone(), now);
+                    let key = String::from_utf8_lossy(key);
+                    tracing::warn!(bucket, target, %key, "replication of a version failed and will be \
+                        retried; similar failures are not logged for an \
+                        hour: {trouble}");
+                }
+            }
+            Ok(Sent::Arrived(_)) => {
+                if link.pause.take().is_some() {
+                    // What has waited for it need not wait out its own pause.
+                    self.pauses.borrow_mut().clear();
+                    tracing::info!(bucket, target, "replication resumed");
+                }
+            }
+            Ok(Sent::Void) => {}
+        }
+    }
+
+    fn count(
+        &self,
+        bucket: &Bucket,
+        id: TargetId,
+        task: Task<'_>,
+        sent: &std::result::Result<Sent, Trouble>,
+    ) {
+        let mut more = Replicated::default();
+        match (sent, task) {
+            (Ok(Sent::Arrived(bytes)), Task::Version(debt)) if !debt.is_marker => {
+                more.sent.add(u64::from(!debt.is_replica && !debt.arrived.contains(&id)), *bytes);
+            }
+            (Ok(_), _) => {}
+            (Err(_), Task::Version(debt)) => more.failed.add(1, debt.size),
+            (Err(_), Task::Removal { .. }) => more.failed.add(1, 0),
+        }
+        let mut all = self.unwritten.borrow_mut();
+        let unwritten = all.entry(bucket.name.clone()).or_default().entry(id).or_default();
+        unwritten.is_down = sent.as_ref().is_err_and(|trouble| trouble.is_of_target);
+        unwritten.replicated.add(more);
+        more.add(self.server.replicated.get());
+        self.server.replicated.set(more);
+    }
+
+    pub(crate) async fn write_figures(&self) {
+        for (bucket, unwritten) in self.unwritten.take() {
+            if let Err(error) = self.server.replication.write_figures(&bucket, unwritten).await {
+                tracing::debug!(bucket, %error, "replication statistics could not be saved");
+            }
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Sets, lists and removes a bucket's remote targets. They are stored like identities, so their
+//! secrets are encrypted like those of users.
+//!
+//! Invariants: no response contains a secret. A target is accepted only if it responds and its
+//! bucket can accept the replicas.
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::RemoteTarget;
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::bucket::replication::config::{SOURCE, name_of};
+use basalt_s3::error::Failure;
+use basalt_s3::protocol::request::check_bucket_name;
+use basalt_s3::xml;
+use basalt_store::Bucket;
+use basalt_store::rules::replication::{ARN_PREFIX, TargetId, uuid};
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::date;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use serde_json::{Value, json};
+
+use super::scheduler::Replicator;
+use crate::remote::{Call, Remote, Trouble, region_of_location};
+
+/// Each stands in the record of a version that it is owed.
+const TARGETS_MAX: usize = 16;
+
+impl Replicator {
+    /// Answers its ARN. One that leads to the same bucket as another is that one.
+    pub async fn set_target(
+        &self,
+        bucket: &Bucket,
+        mut target: RemoteTarget,
+        is_update: bool,
+    ) -> Result<String, Failure> {
+        self.store.require_all_upgraded("replication").await?;
+        self.replication.refuse_rules_at_site().await?;
+        check_bucket_name(&target.bucket)?;
+        let others = self.replication.targets_of(bucket).await?;
+        let leads_there = |other: &RemoteTarget| {
+            (&other.endpoint, &other.bucket) == (&target.endpoint, &target.bucket)
+        };
+        let former = others.iter().find(|other| match is_update {
+            true => other.arn == target.arn,
+            false => leads_there(other),
+        });
+        let id_of =
+            |arn: &str| TargetId::of_arn(arn).ok_or(Refusal::from(Reason::RemoteTargetMissing));
+        match former {
+            Some(former) if former.bucket != target.bucket => {
+                let why = "the target bucket cannot be changed, because versions are marked as \
+                    replicated to it; add a rule for the new bucket";
+                return Err(Refusal::because(Reason::InvalidArgument, why).into());
+            }
+            Some(former) => {
+                let is_same = leads_there(former) && former.is_secure == target.is_secure;
+                if is_same && target.secret.reveal().is_empty() {
+                    let kept = self.replication.target(bucket, id_of(&former.arn)?).await?;
+                    (target.access_key, target.secret) = (kept.access_key, kept.secret);
+                }
+                target.arn.clone_from(&former.arn);
+            }
+            None if is_update => return Err(Refusal::from(Reason::RemoteTargetMissing).into()),
+            None if others.len() >= TARGETS_MAX => {
+                let why = format!("a bucket may have {TARGETS_MAX} targets at most");
+                return Err(Refusal::because(Reason::InvalidArgument, why).into());
+            }
+            None => {
+                let uuid = uuid(self.store.runtime().random_u128());
+                target.arn = format!("{ARN_PREFIX}{}:{uuid}:{}", target.region, target.bucket);
+            }
+        }
+        if target.access_key.is_empty() || target.secret.reveal().is_empty() {
+            return Err(Refusal::from(Reason::SecretMissing).into());
+        }
+        target.source = bucket.incarnation.0;
+        let target = self.checked(bucket, target).await?;
+        self.replication
+            .keep_target(&name_of(&bucket.name, id_of(&target.arn)?), Some(&target))
+            .await?;
+        Ok(target.arn)
+    }
+
+    /// With the region that it is to be signed for.
+    async fn checked(
+        &self,
+        bucket: &Bucket,
+        mut target: RemoteTarget,
+    ) -> Result<RemoteTarget, Refusal> {
+        let ask = async |target: &RemoteTarget, subresource: &str| {
+            let mut call = Call::of_bucket(Method::GET, subresource);
+            call.headers.insert(SOURCE, HeaderValue::from(bucket.incarnation.0));
+            Remote { client: &self.client, target }.ask(call).await
+        };
+        let text = |document: &[u8], root: &str, name: &str| {
+            xml::parse(document, root).ok()?.child_text(name).map(str::to_owned)
+        };
+        let refusal = |trouble: Trouble| match trouble.code.as_str() {
+            "NoSuchBucket" => Refusal::because(Reason::RemoteTargetMissing, trouble),
+            _ => Refusal::because(Reason::RemoteTargetUnanswered, trouble),
+        };
+        let is_region_unknown = target.region.is_empty();
+        if is_region_unknown {
+            // Who may not ask where the bucket is may still be right about it.
+            target.region = match ask(&target, "location").await {
+                Ok(told) => xml::parse(&told.body, "LocationConstraint")
+                    .map(|root| region_of_location(&root.text).to_owned())
+                    .unwrap_or_default(),
+                Err(trouble) if trouble.status.is_none() => return Err(refusal(trouble)),
+                Err(trouble) => trouble.region,
+            };
+        }
+        let versioning = match ask(&target, "versioning").await {
+            Err(trouble) if is_region_unknown && !trouble.region.is_empty() => {
+                target.region = trouble.region;
+                ask(&target, "versioning").await
+            }
+            asked => asked,
+        };
+        let versioning = versioning.map_err(refusal)?;
+        if text(&versioning.body, "VersioningConfiguration", "Status").as_deref() != Some("Enabled")
+        {
+            return Err(Reason::RemoteTargetUnversioned.into());
+        }
+        if bucket.lock.is_some() {
+            match ask(&target, "object-lock").await {
+                Err(trouble) if trouble.status == Some(StatusCode::NOT_FOUND) => {
+                    return Err(Reason::RemoteTargetWithoutLock.into());
+                }
+                told => told.map(drop).map_err(refusal)?,
+            }
+        }
+        Ok(target)
+    }
+
+    pub async fn remove_target(&self, bucket: &Bucket, arn: &str) -> Result<(), Failure> {
+        let is_there =
+            self.replication.targets_of(bucket).await?.iter().any(|target| target.arn == arn);
+        let id = TargetId::of_arn(arn).filter(|_| is_there);
+        let id = id.ok_or(Refusal::from(Reason::RemoteTargetMissing))?;
+        if self.store.replication(bucket).await?.is_some_and(|rules| rules.targets().contains(&id))
+        {
+            return Err(Refusal::from(Reason::RemoteTargetInUse).into());
+        }
+        self.replication.keep_target(&name_of(&bucket.name, id), None).await
+    }
+
+    pub async fn tell_targets(&self, buckets: &[Bucket]) -> Result<Vec<Value>, Failure> {
+        let mut told = Vec::new();
+        for (_, target) in self.identities.list::<RemoteTarget>().await? {
+            let Some(bucket) = buckets.iter().find(|one| one.incarnation.0 == target.source) else {
+                continue;
+            };
+            let mut all = self.replication.figures_of(&bucket.name).await?;
+            let figures =
+                TargetId::of_arn(&target.arn).and_then(|id| all.remove(&id)).unwrap_or_default();
+            let now_ms = self.store.runtime().wall().0;
+            told.push(json!({
+                "sourcebucket": bucket.name,
+                "endpoint": target.endpoint,
+                "credentials": { "accessKey": target.access_key },
+                "targetbucket": target.bucket,
+                "secure": target.is_secure,
+                "path": target.path_style.map_or("auto", |is_on| if is_on { "on" } else { "off" }),
+                "api": "s3v4",
+                "arn": target.arn,
+                "type": "replication",
+                "region": target.region,
+                "replicationSync": false,
+                "healthCheckDuration": target.pause_max_s.saturating_mul(1_000_000_000),
+                "disableProxy": true,
+                "isOnline": figures.down_since_ms.is_none(),
+                "lastOnline": date::precise(figures.down_since_ms.unwrap_or(now_ms)),
+                "totalDowntime": figures.down_ms(now_ms).saturating_mul(1_000_000),
+            }));
+        }
+        Ok(told)
+    }
+}

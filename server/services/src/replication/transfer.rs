@@ -1,0 +1,389 @@
+//! Sends one version, delete marker or delete to one target, in MinIO's request format.
+//!
+//! Invariants: every request is safe to repeat. A version counts as replicated only if the target
+//! kept its ID and the MD5 of its data was compared. A body uses no more memory than an ordinary
+//! read.
+
+use basalt_engine::record::Retention;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::bucket::versioning::VERSION_ID;
+use basalt_s3::object::lock::document::{
+    HOLD, MODE, UNTIL, hold_document, hold_name, mode_name, retention_document,
+};
+use basalt_s3::object::replica::{MARKER, MODIFIED, QUESTION, REPLICA, REQUEST, STATUS};
+use basalt_s3::object::{encryption, tagging};
+use basalt_s3::protocol::attributes::{self, unquoted};
+use basalt_s3::xml::{self, Writer};
+use basalt_store::rules::replication::{Rules, TargetId};
+use basalt_store::{
+    Body, Bucket, Debt, Error, ObjectBody, ObjectInfo, ObjectPart, Span, Store, VersionName,
+};
+use basalt_transport::outbound::{Flow, Response};
+use basalt_wire::date;
+use basalt_wire::percent::encoded;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use futures_util::stream;
+use http::{Method, StatusCode};
+use md5::{Digest, Md5};
+
+use crate::remote::{Call, Remote, Trouble};
+
+/// The outcome of a pending replication to one target.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Sent {
+    /// With so many bytes.
+    Arrived(u64),
+    /// There is nothing to send: the version is gone, lost or under a customer's key, or is a replica that the target does
+    /// not have.
+    Void,
+}
+
+/// The replication of one key to one target.
+pub(crate) struct Sending<'a> {
+    pub(crate) store: &'a Store,
+    pub(crate) remote: Remote<'a>,
+    pub(crate) target: TargetId,
+    pub(crate) rules: &'a Rules,
+    pub(crate) bucket: &'a Bucket,
+    pub(crate) key: &'a Bytes,
+}
+
+fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {
+    answer.headers.get(name)?.to_str().ok()
+}
+
+/// A target that encrypts may make ETags of other bytes.
+fn is_encrypted(answer: &Response) -> bool {
+    answer.headers.contains_key(encryption::ALGORITHM)
+}
+
+/// What is encrypted here is so at the target, under the key that it has, or is not there.
+fn ask_for_encryption(call: &mut Call, info: &ObjectInfo) -> Result<(), Trouble> {
+    info.envelope.iter().try_for_each(|_| call.set(encryption::ALGORITHM, encryption::AES))
+}
+
+/// A store that knows nothing of replicas would make a version of its own.
+fn check_id(answer: &Response, id: &str) -> Result<(), Trouble> {
+    match header(answer, VERSION_ID.as_str()) == Some(id) {
+        true => Ok(()),
+        false => Err(Trouble::of_target(
+            "the target does not preserve version IDs; check that its versioning is enabled",
+        )),
+    }
+}
+
+impl Sending<'_> {
+    pub(crate) async fn version(&self, debt: &Debt) -> Result<Sent, Trouble> {
+        let store = self.store;
+        let found = match store.head_with_parts(&self.bucket.name, self.key, Some(debt.name)).await
+        {
+            Ok((info, _)) if store.check_key(info.envelope.as_ref()).is_err() => {
+                return Ok(Sent::Void);
+            }
+            Ok(found) => Some(found),
+            Err(Error::IsMarker { .. }) => None,
+            Err(Error::NoSuchVersion | Error::Lost { .. }) => return Ok(Sent::Void),
+            Err(error) => return Err(Trouble::own(error)),
+        };
+        let (id, is_there) = self.find(&debt.name.to_string(), &debt.alias).await?;
+        let (answer, bytes) = match (found, is_there) {
+            (None, true) => return Ok(Sent::Arrived(0)),
+            (_, false) if debt.is_replica && !self.rules.hand_on(self.target, debt.modified_ms) => {
+                return Ok(Sent::Void);
+            }
+            (None, false) => {
+                let mut call = self.of_replica(Method::DELETE, &id, "")?;
+                call.set(MARKER, "true")?;
+                call.set(MODIFIED, &date::precise(debt.modified_ms))?;
+                (self.remote.ask(call).await?, 0)
+            }
+            (Some((info, _)), true) => (self.amend(&id, &info, debt.is_released).await?, 0),
+            (Some((info, parts)), false) if parts.is_empty() => {
+                (self.whole(&id, debt.name, &info).await?, info.size)
+            }
+            (Some((info, parts)), false) => {
+                (self.in_parts(&id, debt.name, &info, &parts).await?, info.size)
+            }
+        };
+        check_id(&answer, &id).map(|()| Sent::Arrived(bytes))
+    }
+
+    pub(crate) async fn removal(&self, name: &str, alias: &str) -> Result<Sent, Trouble> {
+        let (id, is_there) = self.find(name, alias).await?;
+        if is_there {
+            self.remote.ask(self.of_replica(Method::DELETE, &id, "")?).await?;
+        }
+        Ok(Sent::Arrived(0))
+    }
+
+    /// What the version is called at the target, and whether it is there. The target's own null version is another one.
+    async fn find(&self, name: &str, alias: &str) -> Result<(String, bool), Trouble> {
+        let mut id = if name == VersionName::Null.to_string() { alias } else { name };
+        loop {
+            let mut call =
+                Call::of_object(Method::HEAD, self.key, format!("versionId={}", encoded(id)));
+            call.set(QUESTION, "false")?;
+            let Err(trouble) = self.remote.ask(call).await else {
+                return Ok((id.to_owned(), true));
+            };
+            match trouble.status {
+                Some(StatusCode::METHOD_NOT_ALLOWED) => return Ok((id.to_owned(), true)),
+                Some(StatusCode::NOT_FOUND) => return Ok((id.to_owned(), false)),
+                Some(StatusCode::BAD_REQUEST) if id != alias => id = alias,
+                // The answer to a HEAD does not say why.
+                Some(StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST) => {
+                    let why = self.remote.ask(Call::of_bucket(Method::GET, "versioning")).await;
+                    return Err(why.err().filter(|why| why.is_of_target).unwrap_or(trouble));
+                }
+                _ => return Err(trouble),
+            }
+        }
+    }
+
+    fn call(&self, method: Method, query: String) -> Result<Call, Trouble> {
+        let mut call = Call::of_object(method, self.key, query);
+        call.set(REQUEST, "true").map(|()| call)
+    }
+
+    fn of_replica(&self, method: Method, id: &str, subresource: &str) -> Result<Call, Trouble> {
+        let mut call = self.call(method, format!("{subresource}versionId={}", encoded(id)))?;
+        call.set(STATUS, REPLICA).map(|()| call)
+    }
+
+    /// Says all of a version but its bytes.
+    fn describe(&self, call: &mut Call, info: &ObjectInfo) -> Result<(), Trouble> {
+        let now_ms = self.store.runtime().wall().0;
+        for (name, value) in info.metadata.iter().filter(|(name, _)| name != STATUS) {
+            call.set(name, &attributes::sent(name, value))?;
+        }
+        let rule = self.rules.deciding(self.target, self.key, Some(&info.tags));
+        let class = rule.and_then(|rule| rule.class.as_deref());
+        call.set(
+            "x-amz-storage-class",
+            class.unwrap_or(attributes::storage_class_name(info.class)),
+        )?;
+        call.set(MODIFIED, &date::precise(info.modified_ms))?;
+        call.set("x-minio-source-etag", &info.etag.to_string())?;
+        if !info.tags.is_empty() {
+            let pair =
+                |(key, value): &(String, String)| format!("{}={}", encoded(key), encoded(value));
+            call.set("x-amz-tagging", &info.tags.iter().map(pair).collect::<Vec<_>>().join("&"))?;
+        }
+        if let Some(retention) = self.binding(info) {
+            call.set(MODE.as_str(), mode_name(retention.mode))?;
+            call.set(UNTIL.as_str(), &date::precise(retention.until_ms))?;
+        }
+        if info.protection.is_held {
+            call.set(HOLD.as_str(), hold_name(true))?;
+        }
+        // MinIO takes each of these only where it is newer than what it has.
+        for what in ["tagging", "retention", "legalhold"] {
+            call.set(
+                &format!("x-minio-source-replication-{what}-timestamp"),
+                &date::precise(now_ms),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Gives a version that is there the present tags and protection.
+    async fn amend(
+        &self,
+        id: &str,
+        info: &ObjectInfo,
+        is_released: bool,
+    ) -> Result<Response, Trouble> {
+        // A copy would cost it its ETag at MinIO, which writes it anew in one piece.
+        if info.etag.parts > 0 {
+            let unheard = [StatusCode::NOT_IMPLEMENTED, StatusCode::FORBIDDEN].map(Some);
+            match self.amend_by_documents(id, info, is_released).await {
+                Err(trouble) if unheard.contains(&trouble.status) => {}
+                outcome => return outcome,
+            }
+        }
+        self.amend_by_copy(id, info, is_released).await
+    }
+
+    async fn amend_by_documents(
+        &self,
+        id: &str,
+        info: &ObjectInfo,
+        is_released: bool,
+    ) -> Result<Response, Trouble> {
+        let put = async |subresource: &str, document: String| {
+            let mut call =
+                self.call(Method::PUT, format!("{subresource}=&versionId={}", encoded(id)))?;
+            call.set("content-md5", &BASE64.encode(Md5::digest(&document)))?;
+            call.body = document.into();
+            self.remote.ask(call).await
+        };
+        let answer = put("tagging", tagging::document(&info.tags)).await?;
+        if let Some(retention) = self.binding(info) {
+            put("retention", retention_document(retention)).await?;
+        }
+        if info.protection.is_held || is_released {
+            put("legal-hold", hold_document(info.protection.is_held)).await?;
+        }
+        Ok(answer)
+    }
+
+    /// Its retention, unless that is over.
+    fn binding(&self, info: &ObjectInfo) -> Option<Retention> {
+        let now_ms = self.store.runtime().wall().0;
+        info.protection.retention.filter(|retention| now_ms < retention.until_ms)
+    }
+
+    /// Onto itself.
+    async fn amend_by_copy(
+        &self,
+        id: &str,
+        info: &ObjectInfo,
+        is_released: bool,
+    ) -> Result<Response, Trouble> {
+        let mut call = self.of_replica(Method::PUT, id, "")?;
+        let source = format!("{}?versionId={}", self.remote.path(self.key), encoded(id));
+        call.set("x-amz-copy-source", &source)?;
+        call.set("x-amz-tagging-directive", "REPLACE")?;
+        call.set("x-amz-tagging", "")?;
+        if is_released {
+            call.set(HOLD.as_str(), hold_name(false))?;
+        }
+        self.describe(&mut call, info)?;
+        self.remote.ask(call).await
+    }
+
+    /// The one place where the bytes of a version are read for a target. A null version may be another than `info` by now.
+    async fn open(
+        &self,
+        name: VersionName,
+        info: &ObjectInfo,
+        span: Span,
+    ) -> Result<Option<ObjectBody>, Trouble> {
+        let is_it = |now: &ObjectInfo| (now.size, now.etag) == (info.size, info.etag);
+        let select = |now: &ObjectInfo| (is_it(now) && span.start < span.end).then_some(span);
+        let found = self.store.get(&self.bucket.name, self.key, Some(name), select).await;
+        let (now, body) = found.map_err(Trouble::own)?;
+        if is_it(&now) {
+            Ok(body)
+        } else {
+            Err(Trouble::own("the version was overwritten during replication"))
+        }
+    }
+
+    async fn md5_of(
+        &self,
+        name: VersionName,
+        info: &ObjectInfo,
+        span: Span,
+    ) -> Result<String, Trouble> {
+        let mut md5 = Md5::new();
+        if let Some(mut body) = self.open(name, info, span).await? {
+            while let Some(bytes) = body.next().await.map_err(Trouble::own)? {
+                md5.update(bytes);
+            }
+        }
+        Ok(BASE64.encode(md5.finalize()))
+    }
+
+    async fn bytes_to_send(
+        &self,
+        name: VersionName,
+        info: &ObjectInfo,
+        span: Span,
+    ) -> Result<Option<Flow>, Trouble> {
+        let body = self.open(name, info, span).await?;
+        Ok(body.map(|body| {
+            let pieces = stream::try_unfold(body, async |mut body| {
+                let next = body.next().await.map_err(|error| error.to_string())?;
+                Ok(next.map(|bytes| (bytes, body)))
+            });
+            Flow::new(span.end - span.start, pieces)
+        }))
+    }
+
+    async fn whole(
+        &self,
+        id: &str,
+        name: VersionName,
+        info: &ObjectInfo,
+    ) -> Result<Response, Trouble> {
+        let mut call = self.of_replica(Method::PUT, id, "")?;
+        self.describe(&mut call, info)?;
+        ask_for_encryption(&mut call, info)?;
+        if info.etag.parts == 0 {
+            call.set("content-md5", &BASE64.encode(info.etag.md5))?;
+        }
+        let span = Span { start: 0, end: info.size };
+        self.remote.upload(call, async || self.bytes_to_send(name, info, span).await).await
+    }
+
+    /// In the parts that it has here, so that its ETag is the same.
+    async fn in_parts(
+        &self,
+        id: &str,
+        name: VersionName,
+        info: &ObjectInfo,
+        parts: &[ObjectPart],
+    ) -> Result<Response, Trouble> {
+        let mut call = self.of_replica(Method::POST, id, "uploads=&")?;
+        self.describe(&mut call, info)?;
+        ask_for_encryption(&mut call, info)?;
+        let answer = self.remote.ask(call).await?;
+        let is_comparable = info.envelope.is_none() && !is_encrypted(&answer);
+        let begun = xml::parse(&answer.body, "InitiateMultipartUploadResult").ok();
+        let upload = begun.as_ref().and_then(|begun| begun.child_text("UploadId"));
+        let upload = upload.ok_or_else(|| {
+            Trouble::of_target("the target returned no ID for the multipart upload")
+        })?;
+        let upload = format!("uploadId={}", encoded(upload));
+        let outcome = self.fill_upload((&upload, is_comparable), name, info, parts).await;
+        if outcome.is_err()
+            && let Err(trouble) =
+                self.remote.ask(Call::of_object(Method::DELETE, self.key, upload)).await
+        {
+            tracing::debug!(bucket = self.bucket.name, %trouble, "a multipart upload could not be aborted on the replication target");
+        }
+        outcome
+    }
+
+    /// Where the ETags of parts are not comparable, each is read twice, so that the target can compare its MD5.
+    async fn fill_upload(
+        &self,
+        (upload, is_comparable): (&str, bool),
+        name: VersionName,
+        info: &ObjectInfo,
+        parts: &[ObjectPart],
+    ) -> Result<Response, Trouble> {
+        let mut document = Writer::s3("CompleteMultipartUpload");
+        let mut sums = Md5::new();
+        for part in parts {
+            let mut call =
+                self.call(Method::PUT, format!("partNumber={}&{upload}", part.number))?;
+            if !is_comparable {
+                call.set("content-md5", &self.md5_of(name, info, part.span).await?)?;
+            }
+            let open = async || self.bytes_to_send(name, info, part.span).await;
+            let answer = self.remote.upload(call, open).await?;
+            let etag = unquoted(header(&answer, "etag").unwrap_or_default());
+            sums.update(u128::from_str_radix(etag, 16).unwrap_or_default().to_be_bytes());
+            document.element("Part", |xml| {
+                xml.number("PartNumber", part.number.into());
+                xml.text("ETag", etag);
+            });
+        }
+        if is_comparable && sums.finalize()[..] != info.etag.md5 {
+            return Err(Trouble::own(
+                "the part ETags on the target differ from those of the source",
+            ));
+        }
+        let mut call = self.call(Method::POST, upload.to_owned())?;
+        call.set(MODIFIED, &date::precise(info.modified_ms))?;
+        call.set("x-minio-source-etag", &info.etag.to_string())?;
+        call.set("x-minio-replication-actual-object-size", &info.size.to_string())?;
+        call.body = document.finish().into();
+        self.remote.ask(call).await
+    }
+}

@@ -1,0 +1,139 @@
+//! The requests and responses that sites exchange.
+//!
+//! Invariant: both are encrypted with the two sites' shared secret, and a response is valid only
+//! for its request. An intermediary can neither read a user's secret nor create an identity.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+
+use aws_lc_rs::aead::LessSafeKey;
+use aws_lc_rs::hmac;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{Address, Site};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::error::Failure;
+use basalt_store::wrapping::{cipher, open, seal};
+use basalt_transport::outbound::Retries;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::admin::paths;
+use basalt_wire::secret::Secret;
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use serde::{Deserialize, Serialize};
+
+use super::merge::{Item, State, Summary};
+use super::{League, SiteReplicator, calls};
+use crate::remote::{Call, Remote, Trouble};
+
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// A site that says nothing holds up the others for so long.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+#[derive(Serialize, Deserialize)]
+struct Question {
+    /// Tickets of the sites that are removed, as far as who asks knows.
+    removed: BTreeSet<String>,
+    /// Without one the summary is wanted.
+    page: Option<u8>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Account {
+    pub(super) removed: BTreeSet<String>,
+    pub(super) summary: Summary,
+    states: Vec<(Item, State)>,
+}
+
+fn key_of(site: &Site) -> LessSafeKey {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, site.secret.reveal().as_bytes());
+    cipher(hmac::sign(&key, b"exchange").as_ref().try_into().expect("as long as a key"))
+}
+
+impl SiteReplicator {
+    /// Makes one admin API call to another deployment.
+    pub(super) async fn call_site(
+        &self,
+        address: &Address,
+        (access_key, secret): (&str, &Secret),
+        call: calls::Call,
+        body: Bytes,
+    ) -> Result<Bytes, Trouble> {
+        let (method, path, _) = call.line();
+        let is_idempotent = call == calls::Call::Exchange;
+        let target = address.target("minio", access_key.to_owned(), secret.clone());
+        let path = Bytes::from(format!("admin/{}/{path}", paths::VERSION));
+        let mut call = Call::of_object(method.parse().expect("a method"), &path, String::new());
+        (call.body, call.answer_bytes_max) = (body, ANSWER_BYTES_MAX);
+        // The periodic exchange, or the administrator, repeats a call that has failed.
+        (call.is_idempotent, call.retries) = (is_idempotent, Retries::NONE);
+        let remote = Remote { client: &self.client, target: &target };
+        match select(pin!(remote.ask(call)), pin!(self.store.runtime().sleep(PATIENCE))).await {
+            Either::Left((answer, _)) => Ok(answer?.body),
+            Either::Right(_) => Err(Trouble::of_target("the request timed out")),
+        }
+    }
+
+    pub(super) async fn answer_site(&self, ticket: &str, body: &[u8]) -> Result<String, Failure> {
+        let denied = || Refusal::from(Reason::AccessDenied);
+        let league = self.league().await?.ok_or_else(denied)?;
+        let key = key_of(league.others.get(ticket).ok_or_else(denied)?);
+        let sealed = String::from_utf8_lossy(body);
+        let opened = open(&key, ticket, &sealed).ok_or_else(denied)?;
+        let question: Question =
+            serde_json::from_slice(&opened).map_err(|_| Refusal::from(Reason::BodyUnreadable))?;
+        league.remove(&question.removed).await?;
+        let mut account = Account { removed: league.own.removed.clone(), ..Account::default() };
+        match question.page {
+            Some(page) => account.states.extend(league.page(page).await?),
+            None => account.summary = league.summary().await?,
+        }
+        Ok(seal(&key, &sealed, &serde_json::to_vec(&account).expect("texts and numbers")))
+    }
+}
+
+impl League<'_> {
+    async fn page(&self, page: u8) -> Result<BTreeMap<Item, State>, Failure> {
+        let mut states = BTreeMap::new();
+        self.each_entry(Some(page), |entry| {
+            states.extend(entry.state.map(|one| (entry.item, one)))
+        })
+        .await?;
+        Ok(states)
+    }
+
+    pub(super) async fn ask(&self, site: &Site, page: Option<u8>) -> Result<Account, Trouble> {
+        let question = Question { removed: self.own.removed.clone(), page };
+        let key = key_of(site);
+        let sealed = seal(&key, &self.own.ticket, &serde_json::to_vec(&question).expect("texts"));
+        let (signer, body) = ((&*self.own.access_key(), &site.secret), sealed.clone().into());
+        let answer =
+            self.server.call_site(&site.address, signer, calls::Call::Exchange, body).await?;
+        let opened = open(&key, &sealed, &String::from_utf8_lossy(&answer));
+        let account = opened.and_then(|opened| serde_json::from_slice(&opened).ok());
+        account.ok_or_else(|| Trouble::of_target("the response is not from the expected site"))
+    }
+
+    /// Returns the local and remote state of each item in these pages that differs on the other
+    /// site.
+    pub(super) async fn differences(
+        &self,
+        site: &Site,
+        pages: impl Iterator<Item = u8>,
+    ) -> Result<BTreeMap<Item, [Option<State>; 2]>, Trouble> {
+        let mut differences = BTreeMap::new();
+        for page in pages {
+            let theirs = self.ask(site, Some(page)).await?.states;
+            let mut ours =
+                self.page(page).await.map_err(|failure| Trouble::own(failure.message))?;
+            for (item, theirs) in theirs {
+                let ours = ours.remove(&item);
+                if ours.as_ref() != Some(&theirs) {
+                    differences.insert(item, [ours, Some(theirs)]);
+                }
+            }
+            differences.extend(ours.into_iter().map(|(item, ours)| (item, [Some(ours), None])));
+        }
+        Ok(differences)
+    }
+}

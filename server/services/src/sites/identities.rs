@@ -1,0 +1,323 @@
+//! Maps users, groups, policies and service accounts to site metadata. Each policy attachment,
+//! group membership and status is a separate field.
+//!
+//! Invariants: a service account is replicated only if it belongs to a stored user, and is removed
+//! with that user. A replicated identity never takes a name that another identity has here, and
+//! never belongs to root.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{AccessKey, Group, Kept, NamedPolicy, Sessions, User};
+use basalt_iam::policy::BUILTIN;
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::error::{Code, Failure};
+use basalt_store::Error;
+use basalt_wire::secret::Secret;
+
+use super::League;
+use super::merge::{Entry, Found, Item, Kind, SECRET, Values, fingerprint};
+
+const ENABLED: &str = "enabled";
+const ATTACHED: &str = "policy/";
+const MEMBER: &str = "group/";
+const REVOKED: &str = "revoked";
+const DOCUMENT: &str = "document";
+const PARENT: &str = "parent";
+const BIRTH_OF_PARENT: &str = "birth-of-parent";
+const BOUNDS: &str = "bounds";
+const EXPIRES: &str = "expires";
+const NAME: &str = "name";
+const DESCRIPTION: &str = "description";
+const YES: &str = "yes";
+
+fn found<const N: usize>(mark: u64, is_enabled: bool, texts: [(&str, String); N]) -> Found {
+    let texts = texts.into_iter().chain(is_enabled.then(|| (ENABLED, YES.to_owned())));
+    let set = texts.filter(|(_, value)| !value.is_empty());
+    Found { mark, values: set.map(|(name, value)| (name.to_owned(), value)).collect() }
+}
+
+fn with(mut found: Found, prefix: &str, names: &[String]) -> Found {
+    found.values.extend(names.iter().map(|name| (format!("{prefix}{name}"), YES.to_owned())));
+    found
+}
+
+fn names(values: &Values, prefix: &str) -> Vec<String> {
+    values.keys().filter_map(|name| name.strip_prefix(prefix)).map(str::to_owned).collect()
+}
+
+fn text(values: &Values, name: &str) -> String {
+    values.get(name).cloned().unwrap_or_default()
+}
+
+fn of_policy(policy: &NamedPolicy) -> Option<Found> {
+    Some(found(policy.created_ms, false, [(DOCUMENT, policy.document.clone())]))
+}
+
+fn of_group(group: &Group) -> Option<Found> {
+    Some(with(found(0, group.enabled, []), ATTACHED, &group.policies))
+}
+
+fn of_user(user: &User) -> Option<Found> {
+    let texts = [(SECRET, user.secret.reveal().to_owned()), (REVOKED, user.revoked_ms.to_string())];
+    let found = found(user.birth.unwrap_or_default(), user.enabled, texts);
+    Some(with(with(found, ATTACHED, &user.policies), MEMBER, &user.groups))
+}
+
+fn is_of_user(key: &AccessKey) -> bool {
+    !key.of_root && key.guest.is_none()
+}
+
+/// `None` of one that stays at this site.
+fn of_key(key: &AccessKey, birth_of_parent: Option<u64>) -> Option<Found> {
+    let texts = [
+        (SECRET, key.secret.reveal().to_owned()),
+        (PARENT, key.parent.clone()),
+        (BIRTH_OF_PARENT, birth_of_parent.filter(|_| is_of_user(key))?.to_string()),
+        (BOUNDS, key.policy.clone().unwrap_or_default()),
+        (EXPIRES, key.expires_ms.map(|ms| ms.to_string()).unwrap_or_default()),
+        (NAME, key.name.clone()),
+        (DESCRIPTION, key.description.clone()),
+    ];
+    Some(found(key.created_ms, key.enabled, texts))
+}
+
+fn name_is_taken() -> Failure {
+    let text = "On this site the name belongs to root, a user in the users file or an access key; \
+         remove the identity on the other site.";
+    Failure::new(Code::InvalidRequest, text)
+}
+
+impl League<'_> {
+    /// Returns the identities that differ from the site metadata, whose fingerprints are in
+    /// `noted`.
+    pub(super) async fn changed_identities(
+        &self,
+        mut noted: BTreeMap<Item, u64>,
+    ) -> Result<Vec<Item>, Failure> {
+        let (kept, mut changed, mut births) =
+            (&self.server.identities, Vec::new(), BTreeMap::new());
+        let mut compare = |kind, name, found: Option<Found>| {
+            let item = Item { kind, name };
+            if noted.remove(&item) != found.as_ref().map(fingerprint) {
+                changed.push(item);
+            }
+        };
+        kept.each_opened("", |name, one| compare(Kind::Policy, name, of_policy(&one))).await?;
+        kept.each_opened("", |name, one| compare(Kind::Group, name, of_group(&one))).await?;
+        let user = |name: String, one: User| {
+            births.insert(name.clone(), one.birth.unwrap_or_default());
+            compare(Kind::User, name, of_user(&one));
+        };
+        kept.each_opened("", user).await?;
+        let key = |name, one: AccessKey| {
+            compare(Kind::AccessKey, name, of_key(&one, births.get(&one.parent).copied()));
+        };
+        kept.each_opened("", key).await?;
+        changed.extend(noted.into_keys());
+        Ok(changed)
+    }
+
+    pub(super) async fn find_identity(&self, item: &Item) -> Result<Option<Found>, Failure> {
+        let (kept, name) = (&self.server.identities, &item.name);
+        Ok(match item.kind {
+            Kind::Policy => kept.read(name).await?.as_ref().and_then(of_policy),
+            Kind::Group => kept.read(name).await?.as_ref().and_then(of_group),
+            Kind::User => self.user(name).await?.as_ref().and_then(of_user),
+            Kind::AccessKey => {
+                let Some(key) = kept.read::<AccessKey>(name).await? else { return Ok(None) };
+                let birth = self.user(&key.parent).await?.and_then(|user| user.birth);
+                // It may have gone with its user meanwhile, and this be the next of that name.
+                if kept.read(name).await?.as_ref() != Some(&key) {
+                    return Err(Error::Conflict.into());
+                }
+                of_key(&key, birth)
+            }
+            Kind::Bucket => unreachable!("a bucket is no identity"),
+        })
+    }
+
+    /// With a birth, which it is given where it has none yet. Later ones are greater.
+    async fn user(&self, name: &str) -> Result<Option<User>, Failure> {
+        let mut user = self.server.identities.read::<User>(name).await?;
+        if user.as_ref().is_some_and(|user| user.birth.is_none()) {
+            let runtime = self.server.store.runtime();
+            let birth = runtime.wall().0 << 20 | runtime.random_u64() >> 44;
+            let give = |held: Option<User>| {
+                user = held.map(|held| User { birth: held.birth.or(Some(birth)), ..held });
+                Ok(user.clone())
+            };
+            self.server.change_kept(name, give).await?;
+        }
+        Ok(user)
+    }
+
+    /// Fails where it is not as its `entry` says any more.
+    async fn replace<T: Kept + Clone>(
+        &self,
+        entry: &Entry,
+        of: impl Fn(&T) -> Option<Found>,
+        new: Option<T>,
+    ) -> Result<(), Failure> {
+        let change = |held: Option<T>| match held.as_ref().map(&of) {
+            Some(None) => Err(name_is_taken()),
+            found if found.as_ref().and_then(Option::as_ref) == entry.found().as_ref() => {
+                Ok(new.clone())
+            }
+            _ => Err(Error::Conflict.into()),
+        };
+        self.server.change_kept(&entry.item.name, change).await
+    }
+
+    /// Fails where it gets a policy or a group that this site has not heard of yet: that may deny what the others allow.
+    async fn check_references(&self, entry: &Entry, wanted: &Found) -> Result<(), Failure> {
+        let before = entry.found().map(|found| found.values).unwrap_or_default();
+        for (kind, prefix) in [(Kind::Policy, ATTACHED), (Kind::Group, MEMBER)] {
+            for name in names(&wanted.values, prefix) {
+                let is_built_in =
+                    kind == Kind::Policy && BUILTIN.iter().any(|(one, _)| *one == name);
+                if is_built_in || before.contains_key(&format!("{prefix}{name}")) {
+                    continue;
+                }
+                let item = Item { kind, name };
+                if self.entry(&item).await?.state.is_none() {
+                    let text = format!(
+                        "{kind:?} {} has not been replicated to this site; if it does not \
+                         exist, remove the reference to it.",
+                        item.name
+                    );
+                    return Err(Failure::new(Code::InvalidRequest, text));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a replicated identity. It takes effect when identities are published.
+    pub(super) async fn make_identity(
+        &self,
+        entry: &Entry,
+        wanted: Option<&Found>,
+    ) -> Result<(), Failure> {
+        if let Some(wanted) = wanted.filter(|wanted| wanted.values.contains_key(ENABLED)) {
+            self.check_references(entry, wanted).await?;
+        }
+        let updated_ms = self.server.store.runtime().wall().0;
+        match entry.item.kind {
+            Kind::Policy => {
+                let policy = |Found { mark, values }: &Found| NamedPolicy {
+                    document: text(values, DOCUMENT),
+                    created_ms: *mark,
+                    updated_ms,
+                };
+                self.replace(entry, of_policy, wanted.map(policy)).await
+            }
+            Kind::Group => {
+                let group = |Found { values, .. }: &Found| Group {
+                    enabled: values.contains_key(ENABLED),
+                    policies: names(values, ATTACHED),
+                    updated_ms,
+                };
+                self.replace(entry, of_group, wanted.map(group)).await
+            }
+            Kind::User => self.make_user(entry, wanted, updated_ms).await,
+            Kind::AccessKey => self.make_key(entry, wanted).await,
+            Kind::Bucket => unreachable!("a bucket is no identity"),
+        }
+    }
+
+    async fn make_user(
+        &self,
+        entry: &Entry,
+        wanted: Option<&Found>,
+        now_ms: u64,
+    ) -> Result<(), Failure> {
+        let (name, before) = (&entry.item.name, entry.found());
+        if wanted.is_some()
+            && (self.server.auth.gate.is_reserved(name)
+                || self.server.identities.read::<AccessKey>(name).await?.is_some())
+        {
+            return Err(name_is_taken());
+        }
+        let is_same = before.as_ref().map(|one| one.mark) == wanted.map(|one| one.mark);
+        let revoked = |found: &Found| text(&found.values, REVOKED).parse().unwrap_or(now_ms);
+        // Temporary keys of whoever had the name here are not good for this one.
+        let revoked_here = match &before {
+            Some(before) if is_same => revoked(before),
+            _ => entry.state.as_ref().map_or(0, |_| now_ms),
+        };
+        let user = wanted.map(|wanted| User {
+            secret: Secret::new(text(&wanted.values, SECRET)),
+            enabled: wanted.values.contains_key(ENABLED),
+            policies: names(&wanted.values, ATTACHED),
+            groups: names(&wanted.values, MEMBER),
+            updated_ms: now_ms,
+            revoked_ms: revoked(wanted).max(revoked_here),
+            birth: Some(wanted.mark),
+        });
+        if before.is_none() || is_same {
+            return self.replace(entry, of_user, user).await;
+        }
+        self.remove_keys(name).await?;
+        self.server.change_kept::<Sessions>(name, |_| Ok(None)).await?;
+        // Whatever the former one has changed of itself meanwhile.
+        let exchange =
+            |held: Option<User>| match held.and_then(|held| held.birth) == Some(entry.mark) {
+                true => Ok(user.clone()),
+                false => Err(Error::Conflict.into()),
+            };
+        self.server.change_kept(name, exchange).await?;
+        self.remove_keys(name).await
+    }
+
+    async fn remove_keys(&self, parent: &str) -> Result<(), Failure> {
+        let is_its = |key: &AccessKey| key.parent == parent && is_of_user(key);
+        let keys = self.server.identities.list_with::<AccessKey>(&[parent]).await?;
+        for (name, _) in keys.iter().filter(|(_, key)| is_its(key)) {
+            self.server.change_kept(name, |held| Ok(held.filter(|key| !is_its(key)))).await?;
+        }
+        Ok(())
+    }
+
+    async fn make_key(&self, entry: &Entry, wanted: Option<&Found>) -> Result<(), Failure> {
+        let birth = |found: &Found| text(&found.values, BIRTH_OF_PARENT).parse::<u64>().ok();
+        let of = |key: &AccessKey| of_key(key, birth(&entry.found()?));
+        let Some(wanted @ Found { mark, values }) = wanted else {
+            return self.replace(entry, of, None).await;
+        };
+        let (name, parent, kept) =
+            (&entry.item.name, text(values, PARENT), &self.server.identities);
+        let is_reserved = |name| self.server.auth.gate.is_reserved(name);
+        if is_reserved(name) || is_reserved(&parent) || kept.read::<User>(name).await?.is_some() {
+            return Err(name_is_taken());
+        }
+        let check_parent = async || match kept.read::<User>(&parent).await? {
+            Some(user) if user.birth.is_some() && user.birth == birth(wanted) => Ok(()),
+            _ => Err(Failure::new(
+                Code::InvalidRequest,
+                "The access key's parent user does not exist on this site.",
+            )),
+        };
+        check_parent().await?;
+        let key = AccessKey {
+            parent: parent.clone(),
+            of_root: false,
+            secret: Secret::new(text(values, SECRET)),
+            enabled: values.contains_key(ENABLED),
+            policy: values.get(BOUNDS).cloned(),
+            expires_ms: values.get(EXPIRES).map(|ms| ms.parse().unwrap_or_default()),
+            name: text(values, NAME),
+            description: text(values, DESCRIPTION),
+            created_ms: *mark,
+            guest: None,
+        };
+        self.replace(entry, of, Some(key.clone())).await?;
+        // Whoever has removed its user meanwhile may not have seen it.
+        if kept.read::<User>(&parent).await?.and_then(|user| user.birth) != birth(wanted) {
+            self.server
+                .change_kept::<AccessKey>(name, |held| Ok(held.filter(|held| *held != key)))
+                .await?;
+        }
+        Ok(())
+    }
+}

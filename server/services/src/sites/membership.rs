@@ -1,0 +1,220 @@
+//! Adds sites to a site group and removes them.
+//!
+//! Invariants: no deployment is changed until all have responded and are eligible to join.
+//! Administrator credentials are used for that call only and are not stored. A removal is durable
+//! and in force on this site before the call returns.
+
+use std::collections::BTreeSet;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{Address, Membership, Site};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::error::Failure;
+use basalt_s3::protocol::target::Query;
+use basalt_wire::admin::encryption;
+use basalt_wire::admin::error::{Reason, Refusal};
+use basalt_wire::secret::Secret;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use http::StatusCode;
+use serde_json::{Value, json};
+
+use super::calls::{Call, Named, Unwanted, parse_named};
+use super::join::{Introduction, Invitation, invitations};
+use super::{League, SiteReplicator};
+
+fn refusal(why: impl std::fmt::Display) -> Failure {
+    Refusal::because(Reason::SitesRefused, why).into()
+}
+
+impl SiteReplicator {
+    pub(super) async fn add_sites(&self, query: &Query, body: &[u8]) -> Result<Value, Failure> {
+        if query.get("replicateILMExpiry") == Some("true") {
+            return Err(Failure::not_implemented("--replicate-ilm-expiry"));
+        }
+        self.store.require_all_upgraded("site replication").await?;
+        let (named, mut all) = (parse_named(body)?, Vec::new());
+        for one in &named {
+            let told = self.introduction_of(one).await?;
+            let (deployment, region) = (told.deployment.clone(), told.region.clone());
+            all.push((Address { deployment, region, ..one.address.clone() }, told));
+        }
+        let asked = self.store.deployment().to_string();
+        let runtime = self.store.runtime();
+        let invitations = invitations(&all, &asked, runtime.wall().0, || runtime.random_u64());
+        let mut invited: Vec<_> = named.iter().zip(invitations.map_err(refusal)?).collect();
+        // If this is cut off and repeated, the founder is known by being a site already.
+        invited.sort_by_key(|(_, invitation)| invitation.membership.is_newcomer);
+        for (Named { address, access_key, secret }, invitation) in invited {
+            let (text, key) = (serde_json::to_vec(&invitation).expect("texts"), secret.clone());
+            let sealing = self.store.runtime().aside(move || encryption::seal(key.reveal(), &text));
+            let body = sealing.await.map_err(Failure::no_thread)?.into();
+            if let Err(trouble) =
+                self.call_site(address, (access_key, secret), Call::Invite, body).await
+            {
+                let name = &address.name;
+                return Err(refusal(format!(
+                    "{name} could not be added: {trouble}; repeat the command"
+                )));
+            }
+        }
+        Ok(json!({ "success": true, "status": "The sites replicate to each other from now on." }))
+    }
+
+    async fn introduction_of(&self, named: &Named) -> Result<Introduction, Failure> {
+        let Named { address, access_key, secret } = named;
+        let site = format!("{} at {}", address.name, address.url());
+        let told = self.call_site(address, (access_key, secret), Call::Introduce, Bytes::new());
+        let is_foreign = |status: StatusCode| {
+            status == StatusCode::NOT_IMPLEMENTED
+                || !status.is_server_error() && status != StatusCode::FORBIDDEN
+        };
+        let introduction = match told.await {
+            Ok(told) => serde_json::from_slice(&told).ok(),
+            Err(trouble) if trouble.status.is_some_and(is_foreign) => None,
+            Err(trouble) => {
+                let remedy = "this server must be able to reach it, with credentials that \
+                    allow admin:SiteReplicationAdd";
+                return Err(refusal(format!("{site} cannot be used: {trouble}; {remedy}")));
+            }
+        };
+        introduction.ok_or_else(|| {
+            refusal(format!(
+                "{site} is not Basalt, or runs a release without site replication; `mc \
+                 replicate add` replicates buckets to other stores"
+            ))
+        })
+    }
+
+    pub(super) async fn introduce(&self) -> Result<String, Failure> {
+        self.store.require_all_upgraded("site replication").await?;
+        let (membership, others) = self.league().await?.map(|one| (one.own, one.others)).unzip();
+        let others = others.into_iter().flatten().map(|(ticket, site)| (ticket, site.address));
+        let introduction = Introduction {
+            deployment: self.store.deployment().to_string(),
+            region: self.auth.region().as_deref().unwrap_or_default().to_owned(),
+            has_buckets: !self.store.buckets().await?.is_empty(),
+            membership,
+            others: others.collect(),
+        };
+        Ok(serde_json::to_string(&introduction).expect("texts"))
+    }
+
+    pub(super) async fn follow_invitation(&self, body: &[u8]) -> Result<(), Failure> {
+        self.store.require_all_upgraded("site replication").await?;
+        let Invitation { membership, others } =
+            serde_json::from_slice(body).map_err(|_| Refusal::from(Reason::BodyUnreadable))?;
+        let is_ticket =
+            |text: &str| text.len() <= 64 && text.bytes().all(|one| one.is_ascii_alphanumeric());
+        if membership.address.deployment != self.store.deployment().to_string()
+            || !others
+                .iter()
+                .map(|other| &other.0)
+                .chain([&membership.ticket])
+                .all(|one| is_ticket(one))
+        {
+            return Err(refusal("the invitation is not for this deployment"));
+        }
+        let join = |held: Option<Membership>| match held {
+            Some(held) if held.ticket == membership.ticket && !held.has_left => {
+                let removed = &held.removed | &membership.removed;
+                Ok(Some(Membership { address: membership.address.clone(), removed, ..held }))
+            }
+            Some(held) if held.ticket == membership.ticket || !held.has_left => {
+                Err(refusal("the site group changed during the request"))
+            }
+            _ => Ok(Some(membership.clone())),
+        };
+        self.change_kept(Membership::OWN, join).await?;
+        for (ticket, address, secret) in &others {
+            let site = Site { secret: Secret::new(secret), address: address.clone() };
+            self.change_kept(ticket, |_| Ok(Some(site.clone()))).await?;
+        }
+        self.shut_out(|ticket| others.iter().all(|other| other.0 != ticket)).await?;
+        Ok(self.identities.publish().await?)
+    }
+
+    pub(super) async fn remove_sites(&self, body: &[u8]) -> Result<Value, Failure> {
+        let unwanted: Unwanted =
+            serde_json::from_slice(body).map_err(|_| Refusal::from(Reason::BodyUnreadable))?;
+        let mut league = self
+            .league()
+            .await?
+            .ok_or_else(|| refusal("site replication is not configured on this deployment"))?;
+        let (names, mut tickets) = (unwanted.sites.unwrap_or_default(), BTreeSet::new());
+        for name in &names {
+            let found = league.all().find(|(_, address)| address.name == *name);
+            let missing = || {
+                refusal(format!("no site is called {name}; `mc admin replicate info` lists them"))
+            };
+            tickets.insert(found.ok_or_else(missing)?.0.to_owned());
+        }
+        if unwanted.all {
+            tickets.extend(league.all().map(|(ticket, _)| ticket.to_owned()));
+        } else if names.is_empty() {
+            return Err(refusal("name the sites to remove, or use --all"));
+        }
+        league.remove(&tickets).await?;
+        league.own.removed.extend(tickets);
+        let told = join_all(league.others.values().map(|site| league.ask(site, None))).await;
+        let untold = league.others.values().zip(told).filter(|(_, told)| told.is_err());
+        let untold: Vec<&str> = untold.map(|(site, _)| site.address.name.as_str()).collect();
+        if untold.is_empty() {
+            // `mc` knows success by these words.
+            return Ok(
+                json!({ "status": "Requested site(s) were removed from cluster replication successfully." }),
+            );
+        }
+        let detail = format!(
+            "Not notified: {}. A remaining site learns of the removal from the other remaining \
+             sites. On a removed site, or on the only remaining one, repeat the command with \
+             the names of the removed sites.",
+            untold.join(", ")
+        );
+        // Of the removal of all `mc` shows nothing but a refusal.
+        if unwanted.all {
+            return Err(Refusal::because(Reason::SitesUntold, detail).into());
+        }
+        Ok(json!({ "status": "Partial", "errorDetail": detail }))
+    }
+
+    /// Revokes the credentials of these sites and returns whether any existed.
+    pub(super) async fn shut_out(&self, is_meant: impl Fn(&str) -> bool) -> Result<bool, Failure> {
+        let mut sites = self.identities.list::<Site>().await?;
+        sites.retain(|(ticket, _)| is_meant(ticket));
+        for (ticket, site) in &sites {
+            self.change_kept::<Site>(ticket, |_| Ok(None)).await?;
+            tracing::info!(site = site.address.name, "replication with this site has ended");
+        }
+        Ok(!sites.is_empty())
+    }
+}
+
+impl League<'_> {
+    /// All sites with their site IDs, this site first.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&str, &Address)> {
+        let others = self.others.iter().map(|(ticket, site)| (ticket.as_str(), &site.address));
+        [(self.own.ticket.as_str(), &self.own.address)].into_iter().chain(others)
+    }
+
+    /// Removes sites. This site leaves the group if it is among them or is the only one left.
+    pub(super) async fn remove(&self, tickets: &BTreeSet<String>) -> Result<(), Failure> {
+        if tickets.is_subset(&self.own.removed) {
+            return Ok(());
+        }
+        let has_left = tickets.contains(&self.own.ticket)
+            || self.others.keys().all(|one| tickets.contains(one));
+        let note = |held: Option<Membership>| match held {
+            Some(held) if held.ticket == self.own.ticket => {
+                let removed = &held.removed | tickets;
+                Ok(Some(Membership { has_left: held.has_left || has_left, removed, ..held }))
+            }
+            _ => Err(refusal("the site group changed during the request")),
+        };
+        self.server.change_kept(Membership::OWN, note).await?;
+        let is_meant =
+            |one: &str| tickets.contains(one) || has_left && self.others.contains_key(one);
+        self.server.shut_out(is_meant).await?;
+        Ok(self.server.identities.publish().await?)
+    }
+}

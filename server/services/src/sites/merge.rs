@@ -1,0 +1,221 @@
+//! What sites agree on about one item (a user, a group, a policy, an access key, a bucket), and how two accounts of it
+//! become one. Nothing here waits. `docs/operating/sites.md` says the rule in words.
+//!
+//! Invariants: [`State::merged`] gives the same in whatever order, and however often, accounts arrive. Only a site that
+//! had an item, and has it no more, says that it is removed: to know nothing of it says nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+/// The field of a bucket that holds its policy.
+pub const POLICY: &str = "policy";
+pub const SECRET: &str = "secret";
+
+/// In the order in which they are taken: what others refer to comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    Policy,
+    Group,
+    User,
+    AccessKey,
+    Bucket,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Item {
+    pub kind: Kind,
+    pub name: String,
+}
+
+impl Item {
+    /// The part of the ledger that it stands in.
+    pub fn page(&self) -> u8 {
+        Sha256::digest(&self.name)[0]
+    }
+}
+
+/// One of the things that had a name one after the other. The greater one counts, with all of its fields.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Life {
+    /// 0 for what a newcomer has brought along.
+    pub number: u64,
+    /// Of what was brought along: the greater, the earlier its site has joined. Otherwise 0.
+    pub seniority: u64,
+    /// Tells apart those that were made at several sites at once.
+    pub birth: u64,
+    pub is_over: bool,
+}
+
+/// When a change was noticed; by lot among those of one moment.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Stamp(pub u64, pub u32);
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Field {
+    changes: u64,
+    stamp: Stamp,
+    /// Empty where it was taken away.
+    value: String,
+}
+
+/// By the names of fields; none is empty. A secret may be among them.
+pub type Values = BTreeMap<String, String>;
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct State {
+    pub life: Life,
+    fields: BTreeMap<String, Field>,
+}
+
+impl State {
+    /// `None` of what is removed.
+    pub fn values(&self) -> Option<Values> {
+        let set = self.fields.iter().filter(|(_, field)| !field.value.is_empty());
+        let values = set.map(|(name, field)| (name.clone(), field.value.clone()));
+        (!self.life.is_over).then(|| values.collect())
+    }
+
+    pub fn merged(&self, other: &Self) -> Self {
+        if self.life != other.life {
+            return if self.life > other.life { self.clone() } else { other.clone() };
+        }
+        let mut merged = self.clone();
+        for (name, theirs) in &other.fields {
+            let rank = |field: &Field| {
+                (field.changes, name == POLICY && field.value.is_empty(), field.stamp)
+            };
+            if merged.fields.get(name).is_none_or(|ours| rank(ours) < rank(theirs)) {
+                merged.fields.insert(name.clone(), theirs.clone());
+            }
+        }
+        merged
+    }
+
+    /// Differs where states do, and tells nothing of their values.
+    pub fn fingerprint(&self, item: &Item) -> u64 {
+        let fields = self.fields.iter().map(|(name, field)| (name, field.changes, field.stamp));
+        fingerprint(&(item, self.life, fields.collect::<Vec<_>>()))
+    }
+
+    fn change_to(&mut self, values: &Values, stamp: Stamp) {
+        let names: BTreeSet<String> = self.fields.keys().chain(values.keys()).cloned().collect();
+        for name in names {
+            let value = values.get(&name).cloned().unwrap_or_default();
+            let former = self.fields.get(&name);
+            if former.is_none_or(|former| former.value != value) {
+                let changes = former.map_or(0, |former| former.changes).saturating_add(1);
+                self.fields.insert(name, Field { changes, stamp, value });
+            }
+        }
+    }
+}
+
+pub fn fingerprint(of: &impl Serialize) -> u64 {
+    let digest = Sha256::digest(serde_json::to_vec(of).expect("texts, numbers and lists"));
+    u64::from_le_bytes(digest[..8].try_into().expect("eight"))
+}
+
+/// An item as this site has it.
+#[derive(Clone, PartialEq, Eq, Serialize)]
+pub struct Found {
+    /// Another one for each that has the name. Of a bucket it is this site's own; of the others, their birth.
+    pub mark: u64,
+    pub values: Values,
+}
+
+/// What the ledger says of an item.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub item: Item,
+    pub state: Option<State>,
+    /// As it was found here.
+    pub mark: u64,
+    /// What is being made here after another site. Who is cut off in between does not take it for something newer.
+    pub expected: Option<Life>,
+}
+
+impl Entry {
+    pub fn blank(item: Item) -> Self {
+        Self { item, state: None, mark: 0, expected: None }
+    }
+
+    /// What is here if nobody has changed it since.
+    pub fn found(&self) -> Option<Found> {
+        Some(Found { mark: self.mark, values: self.state.as_ref()?.values()? })
+    }
+
+    /// With what was done to the item here, by a site that is a newcomer since `joined_ms` or is none.
+    pub fn noticing(&self, found: Option<&Found>, joined_ms: Option<u64>, stamp: Stamp) -> Self {
+        let anew = |life| State { life, fields: BTreeMap::new() };
+        let Some(found) = found else {
+            let state = self.state.as_ref().map(|state| anew(Life { is_over: true, ..state.life }));
+            return Self { state, ..self.clone() };
+        };
+        let is_meant = |life: &Life| self.item.kind == Kind::Bucket || life.birth == found.mark;
+        let born =
+            |number, seniority| anew(Life { number, seniority, birth: found.mark, is_over: false });
+        let (mut state, expected) = match (&self.state, self.expected.filter(is_meant)) {
+            (Some(state), _) if !state.life.is_over && self.mark == found.mark => {
+                (state.clone(), self.expected)
+            }
+            (_, Some(expected)) => (anew(expected), None),
+            (Some(state), None) => (born(state.life.number.saturating_add(1), 0), None),
+            (None, None) => (joined_ms.map_or(born(1, 0), |joined_ms| born(0, !joined_ms)), None),
+        };
+        state.change_to(&found.values, stamp);
+        Self { item: self.item.clone(), state: Some(state), mark: found.mark, expected }
+    }
+}
+
+/// The sums of the fingerprints on each page of a ledger that has any.
+pub type Summary = BTreeMap<u8, u64>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(entry: &Entry, mark: u64, values: &[(&str, &str)], at: u64) -> Entry {
+        let values = values.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+        entry.noticing(Some(&Found { mark, values }), None, Stamp(at, 0))
+    }
+
+    fn blank() -> Entry {
+        Entry::blank(Item { kind: Kind::User, name: "ann".to_owned() })
+    }
+
+    #[test]
+    fn accounts_merge_to_the_same_in_any_order() {
+        let first = after(&blank(), 1, &[(SECRET, "a"), (POLICY, "p")], 1);
+        let entries = [
+            after(&first, 1, &[(SECRET, "b"), (POLICY, "q")], 9),
+            after(&first, 1, &[(SECRET, "c")], 2),
+            first.noticing(None, None, Stamp(3, 0)),
+            after(&blank(), 2, &[(SECRET, "d")], 4),
+            first,
+        ];
+        let states = entries.map(|entry| entry.state.expect("it was noticed"));
+        for one in &states {
+            for other in &states {
+                assert!(one.merged(other) == other.merged(one));
+                for third in &states {
+                    assert!(one.merged(other).merged(third) == one.merged(&other.merged(third)));
+                }
+            }
+        }
+        let both = states[0].merged(&states[1]).values();
+        assert_eq!(both, Some(Values::from([(SECRET.to_owned(), "b".to_owned())])));
+    }
+
+    #[test]
+    fn what_was_taken_just_before_a_crash_does_not_outlive_its_removal() {
+        let theirs = after(&blank(), 2, &[(SECRET, "theirs")], 1);
+        let expected = theirs.state.as_ref().map(|state| state.life);
+        let ours = Entry { expected, ..after(&blank(), 1, &[(SECRET, "ours")], 1) };
+        let ours = after(&ours, 2, &[(SECRET, "theirs")], 9).state.expect("noticed");
+        let removed = theirs.noticing(None, None, Stamp(2, 0)).state.expect("noticed");
+        assert_eq!(ours.merged(&removed).values(), None);
+    }
+}

@@ -1,0 +1,126 @@
+//! Reports site replication status in the JSON format that `mc` reads.
+//!
+//! Invariant: the report contains names and whether the sites agree, but no values. A site that
+//! does not respond is shown as empty.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{Address, Site};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::error::Failure;
+use basalt_s3::protocol::target::Query;
+use futures_util::future::join_all;
+use serde_json::{Map, Value, json};
+
+use super::League;
+use super::buckets::{ENCRYPTION, LOCK, QUOTA, TAGS};
+use super::merge::{Entry, Item, Kind, POLICY, State, Values};
+
+/// Each kind with its word in a query, its number, and its list.
+const KINDS: [(Kind, &str, &str, &str); 4] = [
+    (Kind::Bucket, "bucket", "MaxBuckets", "BucketStats"),
+    (Kind::Policy, "policy", "MaxPolicies", "PolicyStats"),
+    (Kind::User, "user", "MaxUsers", "UserStats"),
+    (Kind::Group, "group", "MaxGroups", "GroupStats"),
+];
+/// Each field of a bucket, with the members that say that it is set and that it differs.
+const OF_BUCKETS: [(&str, &str, &str); 5] = [
+    (TAGS, "HasTagsSet", "TagMismatch"),
+    (LOCK, "HasOLockConfigSet", "OLockConfigMismatch"),
+    (POLICY, "HasPolicySet", "PolicyMismatch"),
+    (ENCRYPTION, "HasSSECfgSet", "SSEConfigMismatch"),
+    (QUOTA, "HasQuotaCfgSet", "QuotaCfgMismatch"),
+];
+
+fn told(address: &Address) -> Value {
+    let Address { name, deployment, .. } = address;
+    json!({ "name": name, "endpoint": address.url(), "deploymentID": deployment, "sync": "disable" })
+}
+
+pub(super) fn info(league: Option<&League<'_>>) -> Value {
+    let Some(league) = league else { return json!({ "enabled": false }) };
+    let sites: Vec<Value> = league.all().map(|(_, address)| told(address)).collect();
+    json!({ "enabled": true, "name": league.own.address.name, "sites": sites })
+}
+
+/// An item as a site has it, beside this one.
+fn compared(kind: Kind, here: Option<&Values>, there: Option<&Values>) -> Value {
+    let (has, differs) = (there.is_some(), here != there);
+    match kind {
+        Kind::Policy => json!({ "HasPolicy": has, "PolicyMismatch": differs }),
+        Kind::Group => json!({ "HasGroup": has, "GroupDescMismatch": differs }),
+        Kind::User | Kind::AccessKey => json!({ "HasUser": has, "UserInfoMismatch": differs }),
+        Kind::Bucket => {
+            let mut told = json!({ "HasBucket": has, "HasReplicationCfg": has });
+            for (field, is_set, is_other) in OF_BUCKETS {
+                let [here, there] = [here, there].map(|values| values?.get(field));
+                (told[is_set], told[is_other]) = (there.is_some().into(), (here != there).into());
+            }
+            told
+        }
+    }
+}
+
+pub(super) async fn status(league: Option<&League<'_>>, query: &Query) -> Result<Value, Failure> {
+    let Some(league) = league else { return Ok(json!({ "Enabled": false })) };
+    let asked = query.filled("entity").map(|word| {
+        let kind = KINDS.iter().find(|kind| kind.1 == word).map(|kind| kind.0);
+        let name = query.get("entityvalue").unwrap_or_default().to_owned();
+        let unknown = || {
+            Failure::not_implemented(&format!("Site replication status for the entity type {word}"))
+        };
+        kind.map(|kind| Item { kind, name }).ok_or_else(unknown)
+    });
+    let (asked, summary) = (asked.transpose()?, league.summary().await?);
+    let differences = async |site: &Site| {
+        let theirs = league.ask(site, None).await.ok()?.summary;
+        let pages = (0..=u8::MAX).filter(|page| summary.get(page) != theirs.get(page));
+        league.differences(site, pages).await.ok()
+    };
+    let mut heard = vec![Some(BTreeMap::new())];
+    heard.extend(join_all(league.others.values().map(differences)).await);
+    let (mut items, mut here) = (BTreeSet::new(), BTreeMap::new());
+    let each = |entry: Entry| {
+        let Some(found) = entry.found().filter(|_| entry.item.kind != Kind::AccessKey) else {
+            return;
+        };
+        let is_apart = |site: &Option<BTreeMap<Item, _>>| {
+            site.as_ref().is_none_or(|differences| differences.contains_key(&entry.item))
+        };
+        if heard.iter().any(is_apart) || asked.as_ref() == Some(&entry.item) {
+            here.insert(entry.item.clone(), found.values);
+        }
+        items.insert(entry.item);
+    };
+    league.each_entry(None, each).await?;
+    let theirs = |both: &[Option<State>; 2]| both[1].as_ref().and_then(State::values);
+    let elsewhere = heard.iter().flatten().flatten().filter(|(_, both)| theirs(both).is_some());
+    let apart: BTreeSet<&Item> = elsewhere.map(|(item, _)| item).chain(here.keys()).collect();
+    items.extend(apart.iter().copied().cloned());
+
+    let (mut sites, mut metrics) = (Map::new(), Map::new());
+    for (at, ((_, address), heard)) in league.all().zip(&heard).enumerate() {
+        let Address { deployment, endpoint, .. } = address;
+        sites.insert(deployment.clone(), told(address));
+        let link = json!({ "deploymentID": deployment, "endpoint": endpoint, "isOnline": heard.is_some() });
+        metrics.extend((at > 0).then(|| (deployment.clone(), link)));
+    }
+    let mut status =
+        json!({ "Enabled": true, "Sites": sites, "Metrics": { "replMetrics": metrics } });
+    for (kind, _, number, list) in KINDS {
+        status[number] = items.iter().filter(|item| item.kind == kind).count().into();
+        status[list] = json!({});
+        for item in apart.iter().filter(|item| item.kind == kind) {
+            let here = here.get(*item);
+            for ((_, address), heard) in league.all().zip(&heard) {
+                let there =
+                    heard.as_ref().and_then(|all| all.get(*item).map_or(here.cloned(), theirs));
+                let mut told = compared(kind, here, there.as_ref());
+                told["DeploymentID"] = address.deployment.as_str().into();
+                status[list][&item.name][&address.deployment] = told;
+            }
+        }
+    }
+    Ok(status)
+}

@@ -1,0 +1,322 @@
+//! The site sync task, of which each site runs one. Each round records local changes in the site
+//! metadata and applies the other sites' changes.
+//!
+//! Invariants: the task holds only caches, so it may stop at any time. While nothing changes, a
+//! round reads no identities and sends one request to each site.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_iam::identity::{Membership, SealedEntry, Site};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::error::Failure;
+use basalt_store::Bucket;
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use super::merge::{Entry, Item, Kind, State, Summary, fingerprint};
+use super::metadata::SUMMARY;
+use super::{League, SiteReplicator};
+use crate::remote::Trouble;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Nothing tells of a change of a bucket's policy or tags: so many buckets are looked at in each round, in turn.
+const BUCKETS_IN_TURN: usize = 16;
+const ITEMS_IN_FLIGHT: usize = 16;
+/// After this identities are compared though no change was published: its maker may have been cut off.
+const COMPARED_EVERY: Duration = Duration::from_secs(600);
+/// For a site that does not answer, and what could not be taken from one.
+const RETRIED_AFTER: Duration = Duration::from_secs(5);
+/// The log tells of the same trouble so often.
+const TOLD_EVERY: Duration = Duration::from_secs(3600);
+const TOLD_MAX: usize = 100;
+
+#[derive(Default)]
+struct Keeper {
+    /// Of this site and the others, when the rest was learned.
+    sites: (String, BTreeMap<String, Site>),
+    /// The revision at which identities were compared last, and when.
+    compared: Option<(Option<Bytes>, Moment)>,
+    summary: Summary,
+    /// The ledger may have changed since its summary was made.
+    is_stale: bool,
+    /// The fingerprints of the states of the buckets that the ledger has.
+    noted_buckets: BTreeMap<String, u64>,
+    /// As they were when they were looked at last.
+    buckets: BTreeMap<String, Bucket>,
+    turn: usize,
+    links: BTreeMap<String, Link>,
+    told: BTreeMap<String, Moment>,
+}
+
+/// The sync state of one peer site.
+#[derive(Default)]
+struct Link {
+    /// Its pages, as they were when they were taken.
+    taken: Summary,
+    /// Those of which something was left, and since when.
+    left: BTreeMap<u8, Moment>,
+    silent_since: Option<Moment>,
+}
+
+impl SiteReplicator {
+    /// Runs for as long as the core does, and works while it `is_in_charge`.
+    pub async fn keep_sites_forever(self: Rc<Self>, is_in_charge: impl AsyncFn() -> bool) {
+        let mut keeper = Keeper::default();
+        loop {
+            self.store.runtime().sleep(INTERVAL).await;
+            // That the first set cannot be read is logged by who watches its drives.
+            let Ok(Some(own)) = self.replication.membership().await else { continue };
+            if !is_in_charge().await {
+                keeper = Keeper::default();
+            } else if let Err(failure) = Box::pin(keeper.round(&self, own)).await {
+                let text = format!("site replication is delayed: {}", failure.message);
+                keeper.tell(self.store.runtime().now(), text);
+            }
+        }
+    }
+}
+
+impl Keeper {
+    fn tell(&mut self, now: Moment, text: String) {
+        self.told.retain(|_, told| now.since(*told) < TOLD_EVERY);
+        if self.told.len() < TOLD_MAX && !self.told.contains_key(&text) {
+            tracing::warn!("{text}");
+            self.told.insert(text, now);
+        }
+    }
+
+    async fn round(&mut self, server: &SiteReplicator, own: Membership) -> Result<(), Failure> {
+        let mut league = server.league_of(own).await?;
+        let sites = (league.own.ticket.clone(), league.others.clone());
+        if sites != self.sites || league.own.has_left {
+            league.clear_away().await?;
+            *self = Self { sites, told: std::mem::take(&mut self.told), ..Self::default() };
+        }
+        // Without others it has left, or its invitation is being written.
+        if league.others.is_empty() {
+            return Ok(());
+        }
+        // Whatever fails here, what the others have taken away is heard.
+        let noticed = self.notice(&mut league).await;
+        for (ticket, site) in &league.others {
+            let mut link = self.links.remove(ticket).unwrap_or_default();
+            let now = server.store.runtime().now();
+            if link.silent_since.is_none_or(|since| now.since(since) >= RETRIED_AFTER) {
+                let heard = self.take_from(&league, (ticket, site), &mut link).await;
+                let site = &site.address.name;
+                match (&heard, link.silent_since) {
+                    (Err(trouble), None) => {
+                        tracing::warn!(site, "peer site is offline; retrying: {trouble}")
+                    }
+                    (Ok(()), Some(_)) => tracing::info!(site, "peer site is back online"),
+                    _ => {}
+                }
+                link.silent_since = heard.is_err().then(|| server.store.runtime().now());
+            }
+            self.links.insert(ticket.clone(), link);
+        }
+        noticed
+    }
+
+    async fn notice(&mut self, league: &mut League<'_>) -> Result<(), Failure> {
+        let of_identities = self.notice_identities(league).await;
+        self.notice_buckets(league).await?;
+        if league.own.is_newcomer && of_identities.is_ok() {
+            let settle = |held: Option<Membership>| {
+                let is_other = |held: &Membership| held.ticket != league.own.ticket;
+                Ok(held.map(|held| Membership {
+                    is_newcomer: held.is_newcomer && is_other(&held),
+                    ..held
+                }))
+            };
+            league.server.change_kept(Membership::OWN, settle).await?;
+            league.own.is_newcomer = false;
+        }
+        if self.is_stale {
+            self.read_ledger(league, |_| {}).await?;
+        }
+        of_identities
+    }
+
+    /// Shows all entries, and makes their summary.
+    async fn read_ledger(
+        &mut self,
+        league: &League<'_>,
+        mut show: impl FnMut(&Entry),
+    ) -> Result<(), Failure> {
+        let (mut summary, mut buckets) = (Summary::new(), BTreeMap::new());
+        let each = |entry: Entry| {
+            show(&entry);
+            let Some(state) = entry.state else { return };
+            let fingerprint = state.fingerprint(&entry.item);
+            let sum = summary.entry(entry.item.page()).or_default();
+            *sum = sum.wrapping_add(fingerprint);
+            if entry.item.kind == Kind::Bucket && !state.life.is_over {
+                buckets.insert(entry.item.name, fingerprint);
+            }
+        };
+        league.each_entry(None, each).await?;
+        league.write_summary(&summary).await?;
+        (self.summary, self.noted_buckets, self.is_stale) = (summary, buckets, false);
+        Ok(())
+    }
+
+    async fn notice_identities(&mut self, league: &League<'_>) -> Result<(), Failure> {
+        let (revision, now) =
+            (league.server.identities.revision().await?, league.server.store.runtime().now());
+        if let Some((compared, at)) = &self.compared
+            && *compared == revision
+            && now.since(*at) < COMPARED_EVERY
+        {
+            return Ok(());
+        }
+        let mut noted = BTreeMap::new();
+        let note = |entry: &Entry| {
+            let found = entry.found().filter(|_| entry.item.kind != Kind::Bucket);
+            noted.extend(found.map(|found| (entry.item.clone(), fingerprint(&found))));
+        };
+        self.read_ledger(league, note).await?;
+        // One that fails keeps no other from being told.
+        let mut outcome = Ok(());
+        for items in league.changed_identities(noted).await?.chunks(ITEMS_IN_FLIGHT) {
+            self.is_stale = true;
+            let noticed = join_all(items.iter().map(|item| league.notice(item))).await;
+            outcome = outcome.and(noticed.into_iter().try_for_each(|noticed| noticed.map(drop)));
+        }
+        self.compared = outcome.is_ok().then_some((revision, now));
+        outcome
+    }
+
+    async fn notice_buckets(&mut self, league: &League<'_>) -> Result<(), Failure> {
+        let all = league.server.store.buckets().await?;
+        let all: BTreeMap<_, _> = all.into_iter().map(|one| (one.name.clone(), one)).collect();
+        self.buckets.retain(|name, seen| all.get(name) == Some(seen));
+        let names = all.keys().chain(self.noted_buckets.keys());
+        let mut due: BTreeSet<String> =
+            names.filter(|name| !self.buckets.contains_key(*name)).cloned().collect();
+        due.extend(all.keys().cycle().skip(self.turn).take(BUCKETS_IN_TURN).cloned());
+        self.turn = (self.turn + BUCKETS_IN_TURN) % all.len().max(1);
+        for name in due {
+            let item = Item { kind: Kind::Bucket, name };
+            let look = async {
+                let entry = league.notice(&item).await?;
+                let state = entry.state.filter(|state| !state.life.is_over);
+                self.is_stale |= state.as_ref().map(|state| state.fingerprint(&item))
+                    != self.noted_buckets.get(&item.name).copied();
+                if let Some((bucket, state)) = all.get(&item.name).zip(state) {
+                    league.wire(bucket, Some(state.life)).await?;
+                    self.buckets.insert(item.name.clone(), bucket.clone());
+                }
+                Ok::<(), Failure>(())
+            };
+            if let Err(Failure { message, .. }) = look.await {
+                let text = format!(
+                    "bucket {} is not replicated to the other sites yet: {message}",
+                    item.name
+                );
+                self.tell(league.server.store.runtime().now(), text);
+            }
+        }
+        Ok(())
+    }
+
+    async fn take_from(
+        &mut self,
+        league: &League<'_>,
+        (ticket, site): (&str, &Site),
+        link: &mut Link,
+    ) -> Result<(), Trouble> {
+        let (server, own) = (league.server, |failure: Failure| Trouble::own(failure.message));
+        let (account, now) = (league.ask(site, None).await?, server.store.runtime().now());
+        league.remove(&account.removed).await.map_err(own)?;
+        for (page, _) in link.left.extract_if(.., |_, since| now.since(*since) >= RETRIED_AFTER) {
+            link.taken.remove(&page);
+        }
+        let mut pages = account.summary;
+        pages.retain(|page, sum| {
+            ![&self.summary, &link.taken].iter().any(|one| one.get(page) == Some(sum))
+        });
+        let is_news = |(item, [ours, theirs]): (Item, [Option<State>; 2])| {
+            let adds =
+                |theirs: &State| ours.as_ref().is_none_or(|ours| ours.merged(theirs) != *ours);
+            Some((item, theirs.filter(adds)?))
+        };
+        let differences = league.differences(site, pages.keys().copied()).await?;
+        let news: Vec<(Item, State)> = differences.into_iter().filter_map(is_news).collect();
+        let kinds = news.chunk_by(|one, next| one.0.kind == next.0.kind);
+        let mut has_changed = false;
+        for some in kinds.flat_map(|kind| kind.chunks(ITEMS_IN_FLIGHT)) {
+            // It may have been removed since it was asked.
+            if !matches!(server.identities.read::<Site>(ticket).await, Ok(Some(_))) {
+                pages.clear();
+                break;
+            }
+            let taken = join_all(some.iter().map(|(item, state)| league.take(item, state))).await;
+            for ((item @ Item { kind, name }, _), taken) in some.iter().zip(taken) {
+                if *kind == Kind::Bucket {
+                    self.buckets.remove(name);
+                }
+                self.is_stale |= taken.is_ok();
+                has_changed |= taken.is_ok() && *kind != Kind::Bucket;
+                if let Err(Failure { message, .. }) = taken {
+                    link.left.insert(item.page(), now);
+                    let site = &site.address.name;
+                    self.tell(
+                        now,
+                        format!(
+                            "{kind:?} {name} from site {site} could not be \
+                        applied and will be retried: {message}"
+                        ),
+                    );
+                }
+            }
+        }
+        link.taken.extend(pages);
+        if has_changed {
+            self.compared = None;
+            server.identities.publish().await.map_err(Trouble::own)?;
+        }
+        Ok(())
+    }
+}
+
+impl League<'_> {
+    /// What is left of sites that were removed and of former ledgers; of a site that has left, all.
+    async fn clear_away(&self) -> Result<(), Failure> {
+        let (server, own) = (self.server, &self.own);
+        if server.shut_out(|ticket| own.removed.contains(ticket)).await? {
+            server.identities.publish().await?;
+        }
+        let mut former = server.identities.list::<SealedEntry>().await?;
+        former.retain(|(name, _)| own.has_left || !name.starts_with(&own.ticket));
+        let sites = server.identities.list::<Site>().await?;
+        // What was listed is not that of a later membership.
+        if server.replication.membership().await?.as_ref() != Some(own) {
+            return Ok(());
+        }
+        if own.has_left {
+            if server.shut_out(|ticket| sites.iter().any(|site| site.0 == ticket)).await? {
+                server.identities.publish().await?;
+            }
+            for bucket in server.store.buckets().await? {
+                self.wire(&bucket, None).await?;
+            }
+        }
+        for (name, _) in former {
+            server.change_kept::<SealedEntry>(&name, |_| Ok(None)).await?;
+        }
+        if own.has_left {
+            let summary = server.store.value_to_change(SUMMARY).await?;
+            server.store.change_value(summary, None).await?;
+            server
+                .change_kept::<Membership>(Membership::OWN, |held| {
+                    Ok(held.filter(|held| held != own))
+                })
+                .await?;
+        }
+        Ok(())
+    }
+}

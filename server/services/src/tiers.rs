@@ -1,0 +1,185 @@
+//! Adds, lists and removes remote tiers, and sends the store's requests to them. Tiers are stored
+//! like identities, so their secrets are encrypted like those of users.
+//!
+//! Invariants: no response contains a secret. A new tier or new credentials must pass a probe. A
+//! tier's location never changes. A tier that a version still uses can be removed only by force.
+
+use std::rc::Rc;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_iam::identity::{Identities, Tier, Unchanged};
+use basalt_net::mailbox::Mailbox;
+use basalt_s3::error::{Code, Failure};
+use basalt_s3::protocol::request::check_bucket_name;
+use basalt_store::{Carrier, Span, Store, Trip};
+use basalt_wire::admin::error::{Reason, Refusal};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http::{Method, StatusCode};
+use md5::{Digest, Md5};
+use serde_json::Value;
+
+use crate::remote::{Call, Remote, RemoteClient, Trouble};
+
+const PROBE: &[u8] = b"This is written to check a tier, and can be removed.";
+
+/// The remote tiers of the deployment.
+pub struct Tiers {
+    pub store: Store,
+    pub identities: Identities,
+    pub client: RemoteClient,
+}
+
+impl Tiers {
+    pub async fn tier(&self, name: &str) -> Result<Tier, Failure> {
+        Ok(self.identities.read(name).await?.ok_or(Refusal::from(Reason::TierMissing))?)
+    }
+
+    pub async fn add_tier(&self, (name, mut tier): (String, Tier)) -> Result<(), Failure> {
+        self.store.require_all_upgraded("a tier").await?;
+        check_bucket_name(&tier.bucket)?;
+        if self.identities.read::<Tier>(&name).await?.is_some() {
+            return Err(Refusal::from(Reason::TierExists).into());
+        }
+        match self.check_tier(&tier).await {
+            Err(trouble) if tier.region.is_empty() && !trouble.region.is_empty() => {
+                tier.region = trouble.region;
+                self.check_tier(&tier).await
+            }
+            checked => checked,
+        }
+        .map_err(refusal)?;
+        self.exchange_tier(&name, None, Some(&tier)).await
+    }
+
+    pub async fn remove_tier(&self, name: &str, is_forced: bool) -> Result<(), Failure> {
+        let Some(tier) = self.identities.read::<Tier>(name).await? else { return Ok(()) };
+        let check = async || match !is_forced && self.store.needs_tier(name).await? {
+            true => Err(Failure::from(Refusal::from(Reason::TierNeeded))),
+            false => Ok(()),
+        };
+        check().await?;
+        self.exchange_tier(name, Some(&tier), None).await?;
+        // A transition that has found the tier had left its receipt before.
+        if let Err(failure) = check().await {
+            self.exchange_tier(name, None, Some(&tier)).await?;
+            return Err(failure);
+        }
+        Ok(())
+    }
+
+    pub async fn exchange_tier(
+        &self,
+        name: &str,
+        from: Option<&Tier>,
+        to: Option<&Tier>,
+    ) -> Result<(), Failure> {
+        let change = |there: Option<Tier>| match (there.as_ref() == from, from) {
+            (true, _) => Ok(to.cloned()),
+            (false, None) => Err(Refusal::from(Reason::TierExists).into()),
+            (false, Some(_)) => Err(Failure::of(Code::OperationAborted)),
+        };
+        self.identities.change(name, change).await.map_err(|unchanged| match unchanged {
+            Unchanged::Failed(error) => error.into(),
+            Unchanged::Refused(failure) => failure,
+        })
+    }
+
+    /// Returns the store's tier transport. It references the server weakly, because the server owns
+    /// the store.
+    pub fn carrier(self: &Rc<Self>) -> Carrier {
+        let tiers = Rc::downgrade(self);
+        Rc::new(move |name, trip| {
+            let server = tiers.upgrade();
+            let carry = async move {
+                let server = server.ok_or("the node is stopping")?;
+                let tier = server
+                    .identities
+                    .read::<Tier>(&name)
+                    .await
+                    .map_err(|error| error.to_string())?;
+                let tier =
+                    tier.ok_or("the tier does not exist; add it again with its original settings")?;
+                let made = match trip {
+                    Trip::Check => server.check_tier(&tier).await.map(|()| Bytes::new()),
+                    Trip::Send { name, bytes, md5 } => {
+                        server.send_parcel(&tier, &name, bytes, md5).await
+                    }
+                    Trip::Fetch { name, span } => server.fetch_parcel(&tier, &name, span).await,
+                    Trip::Remove { name } => server.remove_parcel(&tier, &name).await,
+                };
+                made.map_err(|trouble| format!("{}/{}: {trouble}", tier.endpoint, tier.bucket))
+            };
+            carry.boxed_local()
+        })
+    }
+
+    pub async fn check_tier(&self, tier: &Tier) -> Result<(), Trouble> {
+        let name = format!("probe-{:032x}", self.store.runtime().random_u128());
+        self.send_parcel(tier, &name, Bytes::from_static(PROBE), Md5::digest(PROBE).into()).await?;
+        let fetched =
+            self.fetch_parcel(tier, &name, Span { start: 1, end: PROBE.len() as u64 }).await;
+        let removed = self.remove_parcel(tier, &name).await;
+        match fetched? == PROBE[1..] {
+            true => removed.map(drop),
+            false => {
+                Err(Trouble::own("the data read back from the tier differs from the data written"))
+            }
+        }
+    }
+
+    async fn send_parcel(
+        &self,
+        tier: &Tier,
+        name: &str,
+        bytes: Bytes,
+        md5: [u8; 16],
+    ) -> Result<Bytes, Trouble> {
+        let mut call = call(Method::PUT, tier, name);
+        call.set("content-md5", &BASE64.encode(md5))?;
+        if !tier.storage_class.is_empty() {
+            call.set("x-amz-storage-class", &tier.storage_class)?;
+        }
+        call.body = bytes;
+        self.ask_tier(tier, call).await
+    }
+
+    async fn fetch_parcel(&self, tier: &Tier, name: &str, span: Span) -> Result<Bytes, Trouble> {
+        let mut call = call(Method::GET, tier, name);
+        call.set("range", &format!("bytes={}-{}", span.start, span.end - 1))?;
+        call.answer_bytes_max += (span.end - span.start) as usize;
+        self.ask_tier(tier, call).await
+    }
+
+    async fn remove_parcel(&self, tier: &Tier, name: &str) -> Result<Bytes, Trouble> {
+        match self.ask_tier(tier, call(Method::DELETE, tier, name)).await {
+            Err(trouble) if trouble.code == "NoSuchKey" => Ok(Bytes::new()),
+            removed => removed,
+        }
+    }
+
+    async fn ask_tier(&self, tier: &Tier, call: Call) -> Result<Bytes, Trouble> {
+        Ok(Remote { client: &self.client, target: &tier.as_target() }.ask(call).await?.body)
+    }
+}
+
+fn call(method: Method, tier: &Tier, name: &str) -> Call {
+    let key = match tier.prefix.trim_matches('/') {
+        "" => name.to_owned(),
+        prefix => format!("{prefix}/{name}"),
+    };
+    Call::of_object(method, &key.into(), String::new())
+}
+
+pub fn refusal(trouble: Trouble) -> Refusal {
+    let reason = match trouble.code.as_str() {
+        "NoSuchBucket" => Reason::TierBucketMissing,
+        "AccessDenied" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
+            Reason::TierCredentialsInvalid
+        }
+        _ => Reason::TierInvalid,
+    };
+    Refusal::because(reason, trouble)
+}

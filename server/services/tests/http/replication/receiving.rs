@@ -1,0 +1,229 @@
+//! Tests how a target handles MinIO's replication requests.
+
+use basalt_fixture::requests::locked;
+use basalt_fixture::world::{etag, payloads, world};
+use basalt_s3::testing::ALICE;
+
+use super::*;
+
+const REQUEST: (&str, &str) = ("x-minio-source-replication-request", "true");
+const MARKER: (&str, &str) = ("x-minio-source-deletemarker", "true");
+
+fn id(number: u8) -> String {
+    format!("00000000-0000-4000-8000-0000000000{number:02}")
+}
+
+/// Longer than what travels with a record.
+fn body(number: u8) -> Vec<u8> {
+    vec![number; 20_000]
+}
+
+/// Of the version of that number, which was written in that minute.
+fn send_as(
+    world: &World,
+    signer: (&'static str, &'static str),
+    (method, number): (&'static str, u8),
+    more: &[(&str, &str)],
+) -> Response {
+    let time = format!("2013-05-23T00:{number:02}:00.123456789Z");
+    let headers = [&[REQUEST, (STATUS, "REPLICA"), ("x-minio-source-mtime", &time)], more].concat();
+    let has_body = method == "PUT" && more.iter().all(|(name, _)| *name != "x-amz-copy-source");
+    let target = format!(
+        "/bucket/key?{}versionId={}",
+        if method == "POST" { "uploads&" } else { "" },
+        id(number)
+    );
+    world.ask_as(
+        signer,
+        method,
+        &target,
+        &headers,
+        &if has_body { body(number) } else { Vec::new() },
+    )
+}
+
+fn send(world: &World, call: (&'static str, u8), more: &[(&str, &str)]) -> Response {
+    send_as(world, ROOT, call, more)
+}
+
+fn ids(world: &World) -> Vec<String> {
+    let listed = world.ask("GET", "/bucket?versions", &[], b"");
+    let mut ids: Vec<String> =
+        listed.elements("VersionId").into_iter().map(str::to_owned).collect();
+    ids.sort();
+    ids
+}
+
+/// Completes an upload of one part with these headers.
+fn finish(world: &World, begun: &Response, headers: &[(&str, &str)]) -> Response {
+    let upload = format!("/bucket/key?uploadId={}", begun.element("UploadId"));
+    assert_eq!(
+        world.ask("PUT", &format!("{upload}&partNumber=1"), &[REQUEST], b"part").status,
+        200
+    );
+    let document = format!(
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part></CompleteMultipartUpload>",
+        etag(b"part")
+    );
+    world.ask("POST", &upload, headers, document.as_bytes())
+}
+
+#[test]
+fn what_is_sent_twice_is_there_once() {
+    let world = versioned(1);
+    let completing = [REQUEST, ("x-minio-source-mtime", "2013-05-23T00:02:00Z")];
+    for _ in 0..2 {
+        assert_eq!(send(&world, ("PUT", 1), &[]).header("x-amz-version-id"), id(1));
+        let completed = finish(&world, &send(&world, ("POST", 2), &[]), &completing);
+        assert_eq!(completed.header("x-amz-version-id"), id(2), "{completed:?}");
+        assert_eq!(send(&world, ("DELETE", 3), &[MARKER]).header("x-amz-version-id"), id(3));
+        assert_eq!(send(&world, ("DELETE", 4), &[]).status, 204);
+    }
+    assert_eq!(ids(&world), [1, 2, 3].map(id));
+    assert!(versions(&world).contains("2013-05-23T00:01:00."));
+    assert!(world.ask("GET", "/bucket?uploads", &[], b"").elements("UploadId").is_empty());
+    refused(&send(&world, ("PUT", 3), &[]), 400, "InvalidRequest");
+    refused(&send(&world, ("DELETE", 1), &[MARKER]), 400, "InvalidRequest");
+    refused(&finish(&world, &send(&world, ("POST", 5), &[]), &[]), 400, "InvalidRequest");
+}
+
+#[test]
+fn the_latest_is_current_in_whatever_order_they_come() {
+    let world = versioned(1);
+    let current = || world.ask("GET", "/bucket/key", &[], b"").body[..1].to_vec();
+    for number in [5, 2, 3] {
+        assert_eq!(send(&world, ("PUT", number), &[]).status, 200);
+        assert_eq!(current(), [5]);
+    }
+    send(&world, ("DELETE", 4), &[MARKER]);
+    assert_eq!(current(), [5]);
+    assert_eq!(world.ask("GET", "/bucket?list-type=2", &[], b"").elements("ETag").len(), 1);
+    send(&world, ("DELETE", 5), &[]);
+    assert_eq!(world.ask("GET", "/bucket/key", &[], b"").status, 404);
+    send(&world, ("PUT", 1), &[]);
+    send(&world, ("DELETE", 4), &[]);
+    assert_eq!(current(), [3]);
+    assert_eq!(ids(&world), [1, 2, 3].map(id));
+    for number in [3, 1, 2] {
+        tidy(&world);
+        let version = format!("/bucket/key?versionId={}", id(number));
+        assert!(world.ask("GET", &version, &[], b"").body == body(number), "{number}");
+        assert_eq!(world.ask("DELETE", &version, &[], b"").status, 204);
+    }
+    assert_eq!(world.ask("DELETE", "/bucket", &[], b"").status, 204);
+    tidy(&world);
+    assert_eq!(payloads(&world), 0);
+}
+
+#[test]
+fn it_takes_the_right_to_replicate_beside_that_of_a_client() {
+    let world = versioned(1);
+    let allow = |actions: &[&str]| {
+        let statement = json!({"Effect": "Allow", "Principal": "*", "Action": actions, "Resource": "arn:aws:s3:::bucket/*"});
+        let policy = json!({"Version": "2012-10-17", "Statement": statement}).to_string();
+        assert_eq!(world.ask("PUT", "/bucket?policy", &[], policy.as_bytes()).status, 204);
+    };
+    let itself = format!("bucket/key?versionId={}", id(1));
+    let calls: [(_, &[_]); 5] = [
+        (("PUT", 1), &[]),
+        (("PUT", 1), &[("x-amz-copy-source", itself.as_str())]),
+        (("POST", 2), &[]),
+        (("DELETE", 3), &[MARKER]),
+        (("DELETE", 1), &[]),
+    ];
+    let statuses = || calls.map(|(call, more)| send_as(&world, ALICE, call, more).status);
+    let of_client = ["s3:PutObject", "s3:GetObject*", "s3:DeleteObject*"];
+    allow(&of_client);
+    assert_eq!(statuses(), [403; 5]);
+    allow(&["s3:Replicate*"]);
+    assert_eq!(statuses(), [403; 5]);
+    allow(&[&of_client[..], &["s3:ReplicateObject"]].concat());
+    assert_eq!(statuses(), [200, 200, 200, 403, 403]);
+    allow(&[&of_client[..], &["s3:ReplicateDelete"]].concat());
+    assert_eq!(statuses(), [403, 403, 403, 204, 204]);
+}
+
+#[test]
+fn object_lock_holds_against_replication() {
+    let world = locked();
+    let retained = |until| {
+        [("x-amz-object-lock-mode", "GOVERNANCE"), ("x-amz-object-lock-retain-until-date", until)]
+    };
+    let until = || {
+        world.ask("GET", "/bucket/key?retention", &[], b"").element("RetainUntilDate").to_owned()
+    };
+    let bypass = ("x-amz-bypass-governance-retention", "true");
+    assert_eq!(send(&world, ("PUT", 1), &retained("2013-06-03T00:00:00Z")).status, 200);
+    refused(&send(&world, ("DELETE", 1), &[bypass]), 403, "AccessDenied");
+    let shorter = [&retained("2013-06-01T00:00:00Z")[..], &[bypass]].concat();
+    assert_eq!(send(&world, ("PUT", 1), &shorter).status, 200);
+    let other_mode = [("x-amz-object-lock-mode", "COMPLIANCE"), shorter[1], bypass];
+    assert_eq!(send(&world, ("PUT", 1), &other_mode).status, 200);
+    assert_eq!(send(&world, ("PUT", 1), &[("x-amz-tagging", "a=b")]).status, 200);
+    assert!(until().starts_with("2013-06-03"));
+    assert_eq!(send(&world, ("PUT", 1), &retained("2013-06-09T00:00:00Z")).status, 200);
+    assert!(until().starts_with("2013-06-09"));
+    let [governed, date] = retained("2013-06-09T00:00:00Z");
+    for mode in [other_mode[0], governed] {
+        assert_eq!(send(&world, ("PUT", 1), &[mode, date]).status, 200);
+        assert_eq!(
+            world.ask("GET", "/bucket/key?retention", &[], b"").element("Mode"),
+            "COMPLIANCE"
+        );
+    }
+}
+
+#[test]
+fn no_replica_takes_the_place_of_a_version() {
+    let world = world();
+    put(&world, "key", &[], b"own");
+    refused(&send(&world, ("PUT", 1), &[]), 400, "InvalidRequest");
+    refused(&send(&world, ("DELETE", 1), &[MARKER]), 400, "InvalidRequest");
+    assert_eq!(world.ask("PUT", "/bucket?versioning", &[], ENABLED).status, 200);
+    let headers = |time| [REQUEST, (STATUS, "REPLICA"), ("x-minio-source-mtime", time)];
+    let null = "/bucket/key?versionId=null";
+    for method in ["PUT", "PUT", "DELETE"] {
+        assert!(world.ask(method, null, &headers("2013-05-23T00:00:00Z"), b"").status < 300);
+    }
+    assert_eq!((ids(&world).len(), world.ask("GET", null, &[], b"").text()), (2, "own"));
+    refused(&world.ask("PUT", null, &headers("2014-01-01T00:00:00Z"), b""), 400, "InvalidArgument");
+    refused(&world.ask("DELETE", null, &[REQUEST], b""), 400, "InvalidRequest");
+    let sealed = ("x-minio-replication-server-side-encryption-sealed-key", "a");
+    refused(&send(&world, ("PUT", 1), &[sealed]), 501, "NotImplemented");
+}
+
+#[test]
+fn the_latest_is_current_after_a_client_has_removed_one() {
+    let world = versioned(1);
+    for number in [2, 1, 3] {
+        assert_eq!(send(&world, ("PUT", number), &[]).status, 200);
+    }
+    assert_eq!(
+        world.ask("DELETE", &format!("/bucket/key?versionId={}", id(3)), &[], b"").status,
+        204
+    );
+    assert!(world.ask("GET", "/bucket/key", &[], b"").body == body(2));
+}
+
+#[test]
+fn a_sender_that_finds_a_late_replica_there_leaves_the_latest_current() {
+    let mut were_halfway = 0;
+    for step in 0..40 {
+        let world = versioned(1);
+        world.delay_requests(Duration::from_millis(2));
+        assert_eq!(send(&world, ("PUT", 2), &[]).status, 200);
+        let late = format!("/bucket/key?versionId={}", id(1));
+        let headers =
+            [REQUEST, (STATUS, "REPLICA"), ("x-minio-source-mtime", "2013-05-23T00:01:00Z")];
+        let pipe = world.begin("PUT", &late, &headers, &body(1));
+        world.simulation.run_for(Duration::from_millis(2 * step));
+        (0..3).for_each(|drive| world.lose(drive));
+        world.end(pipe);
+        world.recover();
+        let current = || world.ask("GET", "/bucket/key", &[], b"").body;
+        were_halfway += u32::from(current() == body(1));
+        world.ask("HEAD", &late, &[("x-minio-source-proxy-request", "false")], b"");
+        assert!(current() == body(2), "after {step} steps");
+    }
+    assert!(were_halfway > 0);
+}

@@ -1,0 +1,242 @@
+//! Tiers over HTTP, with a bucket in memory for one.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use basalt_engine::seam::{Aside, Clock, Random, Spawn};
+use basalt_fixture::admin::{ROOT, Told, ask, put_sealed};
+use basalt_fixture::world::{World, refused, world};
+use basalt_s3::error::Code;
+use basalt_s3::testing::{ALICE, bytes};
+use basalt_store::Pass;
+use basalt_transport::outbound::testing::response;
+use basalt_transport::outbound::{Errand, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http::{HeaderMap, Method, StatusCode};
+use md5::{Digest, Md5};
+use serde_json::json;
+
+const RULE: &str = "<LifecycleConfiguration><Rule><ID>cold</ID><Status>Enabled</Status><Filter><Prefix></Prefix></Filter>\
+    <Transition><Days>0</Days><StorageClass>COLD</StorageClass></Transition><NoncurrentVersionTransition>\
+    <NoncurrentDays>7</NoncurrentDays><StorageClass>COLD</StorageClass></NoncurrentVersionTransition></Rule>\
+    </LifecycleConfiguration>";
+
+/// `cold.test/bucket`, for the access key `key`.
+#[derive(Default)]
+struct Other {
+    objects: RefCell<BTreeMap<String, Bytes>>,
+    is_down: Cell<bool>,
+}
+
+impl Other {
+    fn answer(&self, errand: &Errand) -> Option<Response> {
+        let answer = |status, body: Bytes| {
+            Some(Response {
+                status: StatusCode::from_u16(status).unwrap(),
+                headers: HeaderMap::new(),
+                body,
+            })
+        };
+        let error =
+            |status, code| answer(status, format!("<Error><Code>{code}</Code></Error>").into());
+        let header = |name| errand.headers.get(name).map_or("", |value| value.to_str().unwrap());
+        if self.is_down.get() || errand.to.host() != Some("cold.test") {
+            return None;
+        }
+        if !header("authorization").contains("Credential=key") {
+            return error(403, "InvalidAccessKeyId");
+        }
+        let Some(name) = errand.to.path().strip_prefix("/bucket/") else {
+            return error(404, "NoSuchBucket");
+        };
+        let mut objects = self.objects.borrow_mut();
+        match errand.method {
+            Method::PUT => {
+                assert_eq!(header("content-md5"), BASE64.encode(Md5::digest(&errand.body)));
+                objects.insert(name.to_owned(), errand.body.clone());
+            }
+            Method::DELETE => drop(objects.remove(name)),
+            _ => {
+                let span = basalt_s3::object::copy::parse_range(header("range")).unwrap();
+                assert!((span.end - span.start) as usize <= errand.answer_bytes_max);
+                return answer(206, objects[name].slice(span.start as usize..span.end as usize));
+            }
+        }
+        answer(200, Bytes::new())
+    }
+}
+
+fn with_other() -> (World, Rc<Other>) {
+    let (world, other) = (world(), Rc::new(Other::default()));
+    let there = Rc::clone(&other);
+    world.connect_to(move |errand| there.answer(errand));
+    (world, other)
+}
+
+/// With that member of its place, or of itself, said otherwise.
+fn add(world: &World, (member, value): (&str, &str)) -> Told {
+    let place = json!({
+        "Endpoint": "http://cold.test", "AccessKey": "key", "SecretKey": "of the tier", "Bucket": "bucket", "Prefix": "moved/",
+    });
+    let mut told = json!({ "Version": "v1", "Type": "minio", "Name": "COLD", "MinIO": place });
+    let within = if told.get(member).is_some() { &mut told } else { &mut told["MinIO"] };
+    within[member] = value.into();
+    put_sealed(world, ROOT, ("PUT", "tier?force=false"), &told)
+}
+
+const AS_IT_IS: (&str, &str) = ("Version", "v1");
+
+fn pass(world: &World) {
+    let store = world.server().store().clone();
+    world.simulation.block_on(&world.runtime, async move {
+        let mut pass = Pass::begin(&store, "bucket").await.unwrap().expect("it has rules");
+        while !Box::pin(pass.step(&async |_, _| ())).await.unwrap().is_last {}
+    });
+}
+
+#[test]
+fn names_and_prefixes_of_tiers_have_limits() {
+    use basalt_fixture::limits::check_call;
+    check_call("name of a tier", 64, 204, |bytes| {
+        add(&with_other().0, ("Name", &"A".repeat(bytes)))
+    });
+    check_call("prefix of a tier", 512, 204, |bytes| {
+        add(&with_other().0, ("Prefix", &("a".repeat(bytes - 1) + "/")))
+    });
+}
+
+#[test]
+fn a_tier_is_added_only_if_it_works_and_tells_no_secret() {
+    let (world, other) = with_other();
+    for (change, status, code) in [
+        (("Type", "azure"), 400, "XMinioAdminTierTypeUnsupported"),
+        (("Name", "cold"), 400, "XMinioAdminTierNameNotUpperCase"),
+        (("Name", "A/B"), 400, "XMinioAdminTierNameNotUpperCase"),
+        (("Name", "STANDARD"), 400, "XMinioAdminTierReserved"),
+        (("Endpoint", "cold.test"), 400, "XMinioAdminTierInvalidConfig"),
+        (("Endpoint", "http://nobody.test"), 400, "XMinioAdminTierInvalidConfig"),
+        (("Bucket", "other"), 400, "XMinioAdminTierBucketNotFound"),
+        (("AccessKey", "other"), 400, "XMinioAdminTierInvalidCredentials"),
+        (("SecretKey", ""), 403, "XMinioAdminTierMissingCredentials"),
+    ] {
+        add(&world, change).is(status, code);
+    }
+    refused(
+        &world.ask("PUT", "/bucket?lifecycle", &[], RULE.as_bytes()),
+        400,
+        "InvalidStorageClass",
+    );
+    add(&world, AS_IT_IS).is_done();
+    add(&world, AS_IT_IS).is(409, "XMinioAdminTierAlreadyExists");
+    assert!(other.objects.borrow().is_empty(), "a check leaves nothing");
+
+    let update = |access| {
+        put_sealed(&world, ROOT, ("POST", "tier/COLD"), &json!({"access": access, "secret": "new"}))
+    };
+    update("other").is(400, "XMinioAdminTierInvalidCredentials");
+    update("key-2").is_done();
+    let listed = ask(&world, ROOT, "GET", "tier").document;
+    assert_eq!(
+        (&listed[0]["MinIO"]["AccessKey"], &listed[0]["MinIO"]["SecretKey"]),
+        (&json!("key-2"), &json!("REDACTED"))
+    );
+    ask(&world, ROOT, "GET", "tier/COLD").is_done();
+    ask(&world, ROOT, "GET", "tier/OTHER").is(404, "XMinioAdminTierNotFound");
+    for (method, path) in [
+        ("GET", "tier"),
+        ("GET", "tier-stats"),
+        ("PUT", "tier"),
+        ("POST", "tier/COLD"),
+        ("DELETE", "tier/COLD"),
+    ] {
+        ask(&world, ALICE, method, path).is(403, "AccessDenied");
+    }
+}
+
+#[test]
+fn a_rule_takes_objects_to_a_tier_which_stays_while_they_do() {
+    let (world, other) = with_other();
+    let (body, head) = (bytes(100_000), || world.ask("HEAD", "/bucket/key", &[], b""));
+    add(&world, AS_IT_IS).is_done();
+    assert_eq!(world.ask("PUT", "/bucket/key", &[], &body).status, 200);
+    assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], RULE.as_bytes()).status, 200);
+    let told = world.ask("GET", "/bucket?lifecycle", &[], b"");
+    assert!(RULE.contains(told.elements("Rule")[0]), "{}", told.text());
+
+    // As `mc` says it.
+    let without_days = RULE.replace("<Days>0</Days>", "");
+    assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], without_days.as_bytes()).status, 200);
+
+    other.is_down.set(true);
+    pass(&world);
+    assert_eq!(
+        (head().header("x-amz-storage-class"), world.store.expiry_counts().failures),
+        ("", 1)
+    );
+    other.is_down.set(false);
+    pass(&world);
+    assert_eq!(head().header("x-amz-storage-class"), "COLD");
+    assert_eq!(world.ask("GET", "/bucket", &[], b"").element("StorageClass"), "COLD");
+    assert!(other.objects.borrow().keys().all(|name| name.starts_with("moved/")));
+    assert!(world.ask("GET", "/bucket/key", &[], b"").body == body);
+    other.is_down.set(true);
+    refused(&world.ask("GET", "/bucket/key", &[], b""), 503, "ServiceUnavailable");
+    other.is_down.set(false);
+
+    ask(&world, ROOT, "DELETE", "tier/COLD").is(400, "XMinioAdminTierBackendNotEmpty");
+    ask(&world, ROOT, "DELETE", "tier/COLD?force=true").is_done();
+    refused(&world.ask("GET", "/bucket/key", &[], b""), 503, "ServiceUnavailable");
+    add(&world, AS_IT_IS).is_done();
+    // A copy onto itself brings it back.
+    assert_eq!(
+        world.ask("PUT", "/bucket/key", &[("x-amz-copy-source", "bucket/key")], b"").status,
+        200
+    );
+    ask(&world, ROOT, "DELETE", "tier/COLD").is_done();
+    assert!(
+        other.objects.borrow().is_empty() && world.ask("GET", "/bucket/key", &[], b"").body == body
+    );
+}
+
+#[test]
+fn a_read_from_a_tier_has_five_attempts() {
+    let ((world, other), body) = (with_other(), bytes(100_000));
+    add(&world, AS_IT_IS).is_done();
+    assert_eq!(world.ask("PUT", "/bucket/key", &[], &body).status, 200);
+    assert_eq!(world.ask("PUT", "/bucket?lifecycle", &[], RULE.as_bytes()).status, 200);
+    pass(&world);
+    let error =
+        |status, code| Some(response(status, &[], &format!("<Error><Code>{code}</Code></Error>")));
+    let get_after = |failures: Vec<Option<Response>>| {
+        let (failures, other) = (RefCell::new(failures), Rc::clone(&other));
+        world.connect_to(move |errand| {
+            failures.borrow_mut().pop().unwrap_or_else(|| other.answer(errand))
+        });
+        world.ask("GET", "/bucket/key", &[], b"")
+    };
+    let four = vec![error(503, "SlowDown"), error(400, "RequestTimeout"), None, error(500, "")];
+    assert!(get_after(four).body == body);
+    refused(&get_after(vec![error(503, "SlowDown"); 5]), 503, "ServiceUnavailable");
+    refused(&get_after(vec![error(403, "AccessDenied")]), 503, "ServiceUnavailable");
+}
+
+#[test]
+fn a_tier_at_aws_learns_its_region_and_uses_virtual_host_style() {
+    let (world, other) = with_other();
+    world.connect_to(move |errand| {
+        if errand.to.host() != Some("bucket.s3.eu-west-3.amazonaws.com") {
+            return Some(response(301, &[("x-amz-bucket-region", "eu-west-3")], ""));
+        }
+        assert_eq!(errand.headers["host"], errand.to.host().unwrap());
+        assert!(errand.headers["authorization"].to_str().unwrap().contains("/eu-west-3/s3/"));
+        assert!(errand.to.path().starts_with("/moved/"), "{}", errand.to);
+        let to = format!("http://cold.test/bucket{}", errand.to.path()).parse().unwrap();
+        other.answer(&Errand { to, ..errand.clone() })
+    });
+    add(&world, ("Endpoint", "https://s3.amazonaws.com")).is_done();
+    assert_eq!(ask(&world, ROOT, "GET", "tier").document[0]["MinIO"]["Region"], "eu-west-3");
+}

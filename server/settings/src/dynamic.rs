@@ -1,0 +1,103 @@
+//! What of a node's configuration can change while it runs. It follows from the environment and, where that says
+//! nothing, from what is stored.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::num::NonZero;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_config::environment::Environment;
+use basalt_config::error::Refusal;
+use basalt_config::pacing::{ExpiryPace, UploadRest, upload_rest};
+use basalt_config::parse::understood;
+use basalt_config::stored::Stored;
+use basalt_config::topology::storage_class::StorageClasses;
+use basalt_config::{catalog, scrub};
+use basalt_engine::drive::Pace;
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_iam::providers::Providers;
+use basalt_notify::webhook::{self, Target};
+use basalt_store::ClassParity;
+use basalt_wire::allowed_origins::Origins;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Adjustable {
+    /// By set.
+    pub parity: Vec<ClassParity>,
+    pub upload_rest: UploadRest,
+    /// `None`: drives are not scrubbed.
+    pub scrub: Option<Pace>,
+    pub expiry: ExpiryPace,
+    /// Requests of S3 that all nodes together serve at once. `None`: any number.
+    pub requests_max: Option<NonZero<usize>>,
+    /// Pages of these may use the server from a browser.
+    pub origins: Origins,
+    /// `None`: a client may sign for any region.
+    pub region: Option<String>,
+    /// Where an account of each request is sent.
+    pub audits: Vec<Target>,
+    /// Where warnings and errors of the log are sent.
+    pub reports: Vec<Target>,
+    /// Where rules of buckets may send events.
+    pub events: Vec<Target>,
+}
+
+impl Adjustable {
+    /// `set_drives` are the sizes of the sets.
+    pub fn decide(set_drives: &[usize], environment: &Environment) -> Result<Self, Refusal> {
+        let classes = StorageClasses::parse(
+            environment.get("STORAGE_CLASS_STANDARD"),
+            environment.get("STORAGE_CLASS_RRS"),
+        )?;
+        let parity = set_drives.iter().map(|drives| classes.on_set(*drives));
+        // Read where people sign in; what cannot be used is refused here.
+        Providers::decide(environment)?;
+        let origins = environment.get("API_CORS_ALLOW_ORIGIN");
+        let region = environment.first_of(&["SITE_REGION", "REGION", "REGION_NAME"]);
+        let requests_max = understood(environment, "API_REQUESTS_MAX", |text| text.parse().ok());
+        Ok(Self {
+            parity: parity.collect::<Result<_, _>>()?,
+            upload_rest: upload_rest(environment)?,
+            scrub: scrub::pace(environment)?,
+            expiry: ExpiryPace::of_speed(
+                environment.get("SCANNER_SPEED").map_or("", |one| one.value),
+            ),
+            requests_max: requests_max.and_then(NonZero::new),
+            origins: origins.map_or_else(Origins::default, |one| Origins::parse(one.value)),
+            region: region.map(|region| region.value.to_owned()),
+            audits: webhook::targets("audit_webhook", environment)?,
+            reports: webhook::targets("logger_webhook", environment)?,
+            events: webhook::targets(catalog::SUBSYSTEM, environment)?,
+        })
+    }
+}
+
+/// What a node knows without the settings that are stored, and goes by first.
+pub struct Basis {
+    /// The sizes of the sets.
+    set_drives: Vec<usize>,
+    pub environment: Environment,
+}
+
+impl Basis {
+    pub fn new(set_drives: Vec<usize>, environment: Environment) -> Self {
+        Self { set_drives, environment }
+    }
+
+    /// What this node makes of stored settings; or why it cannot.
+    pub fn consider(&self, stored: &Stored) -> Result<Adjustable, String> {
+        let environment = self.environment.over(stored.as_variables());
+        Adjustable::decide(&self.set_drives, &environment).map_err(|error| error.one_line())
+    }
+}
+
+/// Says nothing of the environment, which holds secrets.
+impl fmt::Debug for Basis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Basis")
+    }
+}
+
+/// One core's current values of the runtime settings.
+pub type Adjusted = Rc<RefCell<Adjustable>>;

@@ -1,0 +1,280 @@
+//! Settings that operators change while the deployment runs. They are kept in the store, as values of MinIO's names
+//! for them: a subsystem and a key. Each has a variable of the environment, which wins on the node that has it.
+//!
+//! Every core looks for changes twice a second ([`follow_forever`]); a change is answered after that. What settings mean
+//! is decided where the environment is read, by the same code: [`Adjustable::decide`]. Those about providers of identities
+//! bind as identities do: who goes by them reads them ([`Identities::providers`]).
+
+pub mod dynamic;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use basalt_config::environment::Environment;
+use basalt_config::stored::{SecretCipher, Stored};
+use basalt_config::text::{self, known};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_iam::identity::stored_settings::{
+    CURRENT, Error, HISTORY, Past, Result, decode, kept, name_of,
+};
+use basalt_iam::identity::{self, Identities};
+use basalt_net::mailbox::Mailbox;
+use basalt_notify::webhook::Target;
+use basalt_store::Store;
+use basalt_wire::secret::Secret;
+use bytes::Bytes;
+use futures_util::future::join;
+use serde::{Deserialize, Serialize};
+
+pub use dynamic::{Adjustable, Basis};
+
+/// Between two looks at what is kept.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// The same until one has succeeded, and how long a request waits for that.
+const FIRST_LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const FIRST_LOOK_PATIENCE: Duration = Duration::from_secs(1);
+/// From a core's start: by then it is connected to the nodes that are there.
+const START_PATIENCE: Duration = Duration::from_secs(2);
+/// By then every core that can reach the drives has looked.
+const APPLIED_AFTER: Duration = Duration::from_millis(750);
+/// Changes that lose a race begin anew so many times.
+const RACES_MAX: usize = 16;
+
+/// The settings, as whoever administers them has them.
+pub struct Settings {
+    store: Store,
+    /// They seal secrets, and go by what is set about providers.
+    identities: Identities,
+    basis: Arc<Basis>,
+    /// From the core's start until it goes by what is stored.
+    unread_since: Rc<Cell<Option<Moment>>>,
+}
+
+impl Clone for Settings {
+    fn clone(&self) -> Self {
+        let (store, identities) = (self.store.clone(), self.identities.clone());
+        Self {
+            store,
+            identities,
+            basis: Arc::clone(&self.basis),
+            unread_since: Rc::clone(&self.unread_since),
+        }
+    }
+}
+
+impl Settings {
+    pub fn new(store: Store, identities: Identities, basis: Arc<Basis>) -> Self {
+        Self { store, identities, basis, unread_since: Rc::default() }
+    }
+
+    /// Whether this core has just started, and does not go by what is stored yet.
+    pub fn are_unread(&self) -> bool {
+        self.unread_since.get().is_some()
+    }
+
+    /// Returns when it does, or after a while.
+    pub async fn await_first_look(&self) {
+        let mut waited = Duration::ZERO;
+        while self.are_unread() && waited < FIRST_LOOK_PATIENCE {
+            self.store.runtime().sleep(FIRST_LOOK_INTERVAL).await;
+            waited += FIRST_LOOK_INTERVAL;
+        }
+    }
+
+    /// As [`Self::await_first_look`], for who can do without settings: only the core's first moments are waited for.
+    pub async fn await_start(&self) {
+        let runtime = self.store.runtime();
+        let is_young = |since| runtime.now().since(since) < START_PATIENCE;
+        while self.unread_since.get().is_some_and(is_young) {
+            runtime.sleep(FIRST_LOOK_INTERVAL).await;
+        }
+    }
+
+    /// That of this node, which wins.
+    pub fn environment(&self) -> &Environment {
+        &self.basis.environment
+    }
+
+    pub async fn stored(&self) -> Result<Stored> {
+        kept(&self.store).await
+    }
+
+    /// For who asks about the section `name`: with the parity of REDUCED_REDUNDANCY that holds in the first pool, where
+    /// none is set. Not for an export: it follows from the drives and from STANDARD, and would stay when these change.
+    pub async fn shown(&self, name: &str) -> Result<Stored> {
+        let stored = self.stored().await?;
+        if !name.starts_with("storage_class") || stored.get("storage_class", "rrs").is_some() {
+            return Ok(stored);
+        }
+        let Ok(Adjustable { parity, .. }) = self.basis.consider(&stored) else { return Ok(stored) };
+        let line = format!("storage_class rrs=EC:{}", parity[0].reduced_redundancy);
+        stored.with(&line).map_err(Error::Refused)
+    }
+
+    /// With its secrets.
+    pub async fn opened(&self) -> Result<Stored> {
+        let mut stored = self.stored().await?;
+        if stored.has_sealed() {
+            let keys = self.identities.keys().await?;
+            stored.open(&*keys);
+        }
+        Ok(stored)
+    }
+
+    /// As far as they can be opened: settings without secrets count all the same.
+    async fn open(&self, mut stored: Stored) -> Result<Stored> {
+        if stored.has_sealed() {
+            match self.identities.keys().await {
+                Ok(keys) => stored.open(&*keys),
+                Err(identity::Error::Store(error)) => return Err(error.into()),
+                Err(error) => tracing::warn!("settings hold without their secrets: {error}"),
+            }
+        }
+        Ok(stored)
+    }
+
+    /// Sets what lines of `subsystem key=value …` say.
+    pub async fn set(&self, text: &str) -> Result<()> {
+        self.change(|stored| stored.with(text)).await?;
+        self.remember(text, false).await
+    }
+
+    /// Those that these lines name, and that would be on if they were set.
+    pub async fn targets_of_events(&self, text: &str) -> Result<Vec<Target>> {
+        let stored = self.stored().await?.with(text).map_err(Error::Refused)?;
+        let mut targets = self.basis.consider(&stored).map_err(Error::Refused)?.events;
+        targets.retain(|target| text::sections(text).any(|one| one.name() == target.name));
+        Ok(targets)
+    }
+
+    /// Puts the lines in the place of all that was set.
+    pub async fn replace(&self, text: &str) -> Result<()> {
+        self.change(|_| Stored::default().with_exported(text)).await?;
+        self.remember(text, true).await
+    }
+
+    /// Has a subsystem, or some keys of it, be as usual: `subsystem key …`.
+    pub async fn reset(&self, text: &str) -> Result<()> {
+        if let Some(name) = self.stored().await?.missing_target(text) {
+            // Whoever removed a provider before may not have come to say so.
+            self.identities.publish().await?;
+            return Err(Error::NoSuchTarget(name.to_owned()));
+        }
+        self.change(|stored| stored.without(text)).await
+    }
+
+    /// The newest first.
+    pub async fn history(&self) -> Result<Vec<Past>> {
+        let values = self.store.values(HISTORY).await?;
+        let past = values.iter().rev().filter_map(|(_, value)| serde_json::from_slice(value).ok());
+        Ok(past.collect())
+    }
+
+    /// Sets once more what was set then.
+    pub async fn restore(&self, id: &str) -> Result<()> {
+        let past = self.past(id).await?;
+        let text = match &past.sealed {
+            None => Secret::new(past.text.as_str()),
+            Some(sealed) => {
+                let opened = self.identities.keys().await?.open(&name_of(&past), sealed);
+                let lost = "the key that sealed the secrets of this change is gone: set them anew";
+                opened.ok_or_else(|| Error::Refused(lost.to_owned()))?
+            }
+        };
+        let with = if past.is_export { Stored::with_exported } else { Stored::with };
+        self.change(|stored| with(stored, text.reveal())).await?;
+        self.forget(id).await
+    }
+
+    pub async fn forget(&self, id: &str) -> Result<()> {
+        let past = self.past(id).await?;
+        let before = self.store.value_to_change(&name_of(&past)).await?;
+        Ok(self.store.change_value(before, None).await?)
+    }
+
+    async fn past(&self, id: &str) -> Result<Past> {
+        let found = self.history().await?.into_iter().find(|past| past.id == id);
+        found.ok_or(Error::NoSuchPast)
+    }
+
+    async fn remember(&self, whole: &str, is_export: bool) -> Result<()> {
+        let runtime = self.store.runtime();
+        let (id, at_ms) = (format!("{:032x}", runtime.random_u128()), runtime.wall().0);
+        let text = text::without_secrets(whole).map_err(Error::Refused)?;
+        let mut past = Past { id, at_ms, text, sealed: None, is_export };
+        if text::lines(whole).ne(text::lines(&past.text)) {
+            let keys = self.identities.keys().await?;
+            past.sealed = Some(keys.seal(&name_of(&past), &Secret::new(whole)));
+        }
+        let before = self.store.value_to_change(&name_of(&past)).await?;
+        let value = serde_json::to_vec(&past).expect("texts and a number");
+        Ok(self.store.change_value(before, Some(value.into())).await?)
+    }
+
+    /// Returns when the change counts on every node.
+    async fn change(
+        &self,
+        change: impl Fn(&Stored) -> std::result::Result<Stored, String>,
+    ) -> Result<()> {
+        for _ in 0..RACES_MAX {
+            let before = self.store.value_to_change(CURRENT).await?;
+            let held = decode(before.bytes.clone())?;
+            let mut stored = change(&held).map_err(Error::Refused)?;
+            self.basis.consider(&stored).map_err(Error::Refused)?;
+            if stored.has_open_secrets() {
+                let keys = self.identities.keys().await?;
+                stored.seal(&*keys);
+            }
+            let value = serde_json::to_vec(&stored).expect("texts");
+            match self.store.change_value(before, Some(value.into())).await {
+                Err(basalt_store::Error::Conflict) => {}
+                Err(error) => return Err(error.into()),
+                Ok(()) => {
+                    // Also where nothing differs: whoever changed a provider before may not have come to say so.
+                    let applied = self.store.runtime().sleep(APPLIED_AFTER);
+                    return Ok(join(self.identities.publish(), applied).await.0?);
+                }
+            }
+        }
+        Err(basalt_store::Error::Conflict.into())
+    }
+}
+
+/// Has `apply` told what holds whenever settings change, for as long as the core runs. What a later release keeps and
+/// this one does not understand changes nothing.
+pub async fn follow_forever(settings: Settings, apply: impl Fn(Adjustable)) {
+    let Settings { store, basis, unread_since, .. } = &settings;
+    unread_since.set(Some(store.runtime().now()));
+    let mut seen: Option<Bytes> = None;
+    loop {
+        let value = store.value(CURRENT).await;
+        if matches!(value, Ok(None)) {
+            unread_since.set(None);
+        }
+        if let Ok(value) = value
+            && value != seen
+        {
+            let opened = match decode(value.clone()) {
+                Ok(stored) => settings.open(stored).await,
+                Err(error) => Err(error),
+            };
+            // Drives that did not tell the keys are asked again.
+            if !matches!(opened, Err(Error::Store(_))) {
+                let opened = opened.map_err(|error| format!("{error:?}"));
+                match opened.and_then(|stored| basis.consider(&stored)) {
+                    Ok(adjustable) => apply(adjustable),
+                    Err(reason) => tracing::warn!("the stored settings have no effect: {reason}"),
+                }
+                seen = value;
+                unread_since.set(None);
+            }
+        }
+        let interval = if settings.are_unread() { FIRST_LOOK_INTERVAL } else { LOOK_INTERVAL };
+        store.runtime().clone().sleep(interval).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,148 @@
+//! The keys that wrap users' secrets and the object encryption key: the operator's master key, or a
+//! key derived from the root credentials. After a change, the operator provides the previous ones
+//! for one start.
+
+use std::fmt;
+
+use basalt_config::environment::Environment;
+use basalt_store::wrapping::WrappingKeys;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+
+use super::Credentials;
+
+const KEY: &str = "KMS_SECRET_KEY";
+const FORMER_KEY: &str = "KMS_SECRET_KEY_OLD";
+/// The name stands in the records of objects and buckets.
+const NAME_BYTES_MAX: usize = 255;
+
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Sealing {
+    /// The operator's own, by its name.
+    key: Option<(String, [u8; 32])>,
+    former_key: Option<(String, [u8; 32])>,
+    /// User and secret.
+    former: Option<(String, String)>,
+    /// Every object is to be encrypted.
+    encrypts_all: bool,
+}
+
+impl fmt::Debug for Sealing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Sealing")
+    }
+}
+
+impl Sealing {
+    pub fn from_environment(environment: &Environment, warnings: &mut Vec<String>) -> Self {
+        let [key, former_key] = [KEY, FORMER_KEY].map(|name| {
+            let variable = environment.get(name)?;
+            let key = parse(variable.value);
+            if key.is_none() {
+                warnings.push(format!(
+                    "{} is not NAME:KEY with a key of 32 bytes in base64, and has no effect",
+                    variable.name
+                ));
+            }
+            key
+        });
+        let former = ["ROOT_USER_OLD", "ROOT_PASSWORD_OLD"].map(|name| environment.get(name));
+        let former = match former {
+            [Some(user), Some(secret)] => Some((user.value.to_owned(), secret.value.to_owned())),
+            [None, None] => None,
+            _ => {
+                let text = "only one of BASALT_ROOT_USER_OLD and BASALT_ROOT_PASSWORD_OLD is set, so it \
+                 has no effect";
+                warnings.push(text.to_owned());
+                None
+            }
+        };
+        let encrypts_all = encrypts_all(environment, key.is_some(), warnings);
+        Self { key, former_key, former, encrypts_all }
+    }
+
+    /// Slow: a key that is derived from credentials costs tens of milliseconds.
+    pub fn wrapping_keys(&self, root: &Credentials) -> WrappingKeys {
+        let of_root = WrappingKeys::derive(&root.user, &root.secret);
+        let former = self.former.as_ref();
+        let mut others: Vec<_> =
+            former.map(|(user, secret)| WrappingKeys::derive(user, secret)).into_iter().collect();
+        others.extend(self.former_key.iter().map(|(_, key)| *key));
+        match &self.key {
+            None => WrappingKeys::new(of_root, others),
+            Some((name, key)) => {
+                others.insert(0, of_root);
+                WrappingKeys::new(*key, others).named(name).encrypting_all(self.encrypts_all)
+            }
+        }
+    }
+}
+
+/// What is not understood is told and stops no start: the first release started with any value.
+fn encrypts_all(environment: &Environment, has_key: bool, warnings: &mut Vec<String>) -> bool {
+    let Some(variable) = environment.get("KMS_AUTO_ENCRYPTION") else { return false };
+    let why = match variable.value.to_ascii_lowercase().as_str() {
+        "off" | "false" | "0" => return false,
+        "on" | "true" | "1" if has_key => return true,
+        "on" | "true" | "1" => "needs a master key in MINIO_KMS_SECRET_KEY",
+        _ => "is neither on nor off",
+    };
+    warnings.push(format!(
+        "{} {why}, and has no effect: objects are stored in the clear",
+        variable.name
+    ));
+    false
+}
+
+/// `NAME:KEY`, as MinIO takes it.
+fn parse(text: &str) -> Option<(String, [u8; 32])> {
+    let (name, key) = text.split_once(':')?;
+    let (name, key) = (name.trim(), BASE64.decode(key.trim()).ok()?);
+    Some((name.to_owned(), key.try_into().ok()?))
+        .filter(|(name, _)| (1..=NAME_BYTES_MAX).contains(&name.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::credentials::Origin;
+
+    #[test]
+    fn a_key_has_a_name_and_32_bytes() {
+        let key = BASE64.encode([7; 32]);
+        assert_eq!(parse(&format!("name:{key}")), Some(("name".to_owned(), [7; 32])));
+        for wrong in
+            [key.clone(), format!(":{key}"), "name:".to_owned(), format!("name:{}", &key[4..])]
+        {
+            assert_eq!(parse(&wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn what_is_half_given_is_told_and_has_no_effect() {
+        let mut warnings = Vec::new();
+        let environment =
+            Environment::of(&[("MINIO_KMS_SECRET_KEY", "k"), ("BASALT_ROOT_USER_OLD", "admin")]);
+        let sealing = Sealing::from_environment(&environment, &mut warnings);
+        assert_eq!(sealing, Sealing::default());
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+        assert!(warnings[0].contains("MINIO_KMS_SECRET_KEY"), "{warnings:?}");
+    }
+
+    #[test]
+    fn what_was_sealed_under_a_former_key_opens() {
+        let [old, new] = [7, 8].map(|byte| format!("name:{}", BASE64.encode([byte; 32])));
+        let (user, secret) = ("admin".to_owned(), "long enough".to_owned());
+        let root = Credentials { user, secret, origin: Origin::Environment };
+        let keys = |variables: &[(&str, &str)]| {
+            let mut warnings = Vec::new();
+            let sealing = Sealing::from_environment(&Environment::of(variables), &mut warnings);
+            assert_eq!(warnings, Vec::<String>::new());
+            sealing.wrapping_keys(&root)
+        };
+        let changed = keys(&[("MINIO_KMS_SECRET_KEY", &new), ("MINIO_KMS_SECRET_KEY_OLD", &old)]);
+        assert!(changed.opens(&[7; 32]) && changed.opens(&[8; 32]));
+        assert!(keys(&[("MINIO_KMS_SECRET_KEY_OLD", &old)]).opens(&[7; 32]), "none any more");
+        assert!(!keys(&[("MINIO_KMS_SECRET_KEY", &new)]).opens(&[7; 32]));
+    }
+}

@@ -1,0 +1,5 @@
+//! Finds or formats the drives before a node serves.
+
+pub(super) mod distributed;
+pub(super) mod drive_paths;
+pub(super) mod standalone;

@@ -1,0 +1,57 @@
+//! Assigns each of this node's drive positions the path where its drive is found at start-up, as
+//! decided by `basalt_cluster::format::arrangement`. All later code, from bootstrap to metrics, uses
+//! those paths.
+
+use std::sync::Arc;
+
+use basalt_cluster::drives::Label;
+use basalt_cluster::drives::location::LocalBay;
+use basalt_cluster::format::Found;
+use basalt_cluster::format::arrangement::{self, Move};
+use basalt_cluster::supervisor::Bay;
+use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
+use futures_util::future::join_all;
+
+use crate::node::{NodeConfig, Seat};
+
+/// Reads the superblocks of this node's drives, and puts the paths in `config` into their order.
+pub(crate) async fn arrange(runtime: &GlommioRuntime, config: &mut NodeConfig) {
+    let look = async |seat: &Seat| match seat {
+        Seat::Here(drive) => LocalBay::new(runtime.clone(), drive.clone()).look().await,
+        Seat::There(_) => Found::Unreached,
+    };
+    let found = join_all(config.sets.iter().map(|seats| join_all(seats.iter().map(look)))).await;
+    let (seats, names) = (config.sets.clone(), config.names.clone());
+    let index = |(set, position): arrangement::Seat| (usize::from(set.0), usize::from(position.0));
+    let mut told = Vec::new();
+    for Move { from, to, has_drive } in arrangement::moves(&found) {
+        let ((set, position), (to_set, to_position)) = (index(from), index(to));
+        config.sets[to_set][to_position] = seats[set][position].clone();
+        config.names[to_set][to_position].clone_from(&names[set][position]);
+        let (here, former) = (&names[set][position], &names[to_set][to_position]);
+        told.push(match has_drive {
+            true => format!("{here} has the drive of {former}"),
+            false => format!("{here} takes the place of {former}"),
+        });
+    }
+    if !told.is_empty() {
+        tracing::info!(
+            "drives have changed places, and are identified by their superblocks: {}",
+            told.join("; ")
+        );
+    }
+}
+
+/// Records for each drive location the expected drive and the node's other paths.
+pub(crate) fn label(config: &mut NodeConfig, deployment: DeploymentId) {
+    let drives = config.sets.iter().flatten().filter_map(Seat::here);
+    let paths: Arc<[_]> = drives.map(|drive| drive.path.clone()).collect();
+    for (seats, set) in config.sets.iter_mut().zip((0..).map(SetIndex)) {
+        for (seat, position) in seats.iter_mut().zip((0..).map(DriveIndex)) {
+            if let Seat::Here(drive) = seat {
+                drive.label = Some(Label { deployment, set, position, paths: Arc::clone(&paths) });
+            }
+        }
+    }
+}

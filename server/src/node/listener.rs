@@ -1,0 +1,234 @@
+//! The listener of one core: accepts connections, separates peers from clients, and closes them.
+//! [`super::admission`] sets the limits.
+
+use std::cell::Cell;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_cluster::peers::connection::Caller;
+use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::net::{Listener, TcpStream};
+use basalt_engine::runtime::post::Inlet;
+use basalt_engine::runtime::spread::{Guest, Spread};
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_http::server::{Console, Server};
+use basalt_net::link::Stream;
+use basalt_net::reach::Reach;
+use basalt_net::service;
+use basalt_net::wire::handshake::Identity;
+use basalt_transport::stream::HttpStream;
+use basalt_transport::tls::Acceptor;
+use futures_channel::oneshot::{self, Receiver, Sender};
+use futures_util::future::{Either, FutureExt, Shared, select};
+use rustix::process::{Resource, getrlimit};
+
+use super::NodeConfig;
+use super::admission::{Admissions, Eviction, Limits, Slot};
+use super::memory::Allowance;
+use super::peer_service::Serving;
+
+/// How long requests may take to finish when the node stops.
+const DRAIN: Duration = Duration::from_secs(30);
+/// Between two looks at whether all connections are closed.
+const DRAIN_LOOK: Duration = Duration::from_millis(20);
+
+/// The state with which this core serves peers.
+#[derive(Clone)]
+pub(super) struct ForPeers {
+    pub(super) identity: Identity,
+    pub(super) reach: Reach,
+    pub(super) credit_bytes: u32,
+    pub(super) serving: Rc<Serving>,
+}
+
+/// Accepts and serves the connections of one core.
+#[derive(Clone)]
+pub(super) struct Door<F> {
+    runtime: GlommioRuntime,
+    server: Server,
+    peers: Option<ForPeers>,
+    acceptor: Option<Acceptor>,
+    stopped: F,
+    /// The connections of peers end when this sender is dropped.
+    serves_peers: Rc<Cell<Option<Sender<()>>>>,
+    peers_closed: Shared<Receiver<()>>,
+    clients: Admissions,
+    buffers: Allowance,
+}
+
+impl<F: Future<Output = ()> + Clone + 'static> Door<F> {
+    pub(super) fn new(
+        runtime: &GlommioRuntime,
+        config: &NodeConfig,
+        server: Server,
+        peers: Option<ForPeers>,
+        stopped: F,
+    ) -> std::io::Result<Self> {
+        let certificates = config.certificates.as_ref();
+        let acceptor = certificates.map(|found| Acceptor::watch(runtime, found)).transpose();
+        let acceptor = acceptor.map_err(std::io::Error::other)?;
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let limits = Limits::of_clients(config.connections_bytes, files / u64::from(config.cores));
+        let (runtime, clients) = (runtime.clone(), Admissions::new(limits));
+        let buffers = Allowance::of(config.connections_bytes);
+        let (serves_peers, peers_closed) = oneshot::channel();
+        let (serves_peers, peers_closed) =
+            (Rc::new(Cell::new(Some(serves_peers))), peers_closed.shared());
+        Ok(Self {
+            runtime,
+            server,
+            peers,
+            acceptor,
+            stopped,
+            serves_peers,
+            peers_closed,
+            clients,
+            buffers,
+        })
+    }
+
+    /// Listens for clients, and for peers unless they have an address of their own.
+    pub(super) fn listen(
+        &self,
+        address: SocketAddr,
+        spread: &Spread,
+        inlet: Inlet<Guest>,
+    ) -> std::io::Result<()> {
+        let door = self.clone();
+        spread.listen(&self.runtime, address, inlet, move |stream| {
+            let from = stream.peer_address().ip();
+            if let Some(slot) = door.clients.serve(from, door.server.is_trusted_proxy(from)) {
+                return door.runtime.spawn(door.clone().enter(stream, slot));
+            }
+            let (slot, eviction) = door.clients.hold(from);
+            door.runtime.spawn(until(eviction, door.clone().enter(stream, slot)));
+        })?;
+        Ok(())
+    }
+
+    /// Listens for peers alone.
+    pub(super) fn listen_for_peers(
+        &self,
+        address: SocketAddr,
+        spread: &Spread,
+        inlet: Inlet<Guest>,
+    ) -> std::io::Result<()> {
+        let (door, handshakes) = (self.clone(), Admissions::new(Limits::PEERS));
+        spread.listen(&self.runtime, address, inlet, move |stream| {
+            let (slot, eviction) = handshakes.hold(stream.peer_address().ip());
+            let door = door.clone();
+            door.runtime.clone().spawn(until(eviction, async move {
+                match &door.acceptor {
+                    None => door.serve_peer(Caller::peer(stream), slot).await,
+                    Some(acceptor) => {
+                        if let Some(stream) = acceptor.accept(stream).await {
+                            door.serve_peer(stream.for_peer(), slot).await;
+                        }
+                    }
+                }
+            }));
+        })?;
+        Ok(())
+    }
+
+    /// Browsers count among the clients of this core.
+    pub(super) fn serve_console(&self, listener: Listener, console: Rc<Console>) {
+        let door = self.clone();
+        listener.serve(&self.runtime, move |stream| {
+            let from = stream.peer_address().ip();
+            if let Some(slot) = door.clients.serve(from, door.server.is_trusted_proxy(from)) {
+                door.runtime.spawn(door.clone().enter_console(Rc::clone(&console), stream, slot));
+            }
+        });
+    }
+
+    async fn enter_console(self, console: Rc<Console>, stream: TcpStream, _slot: Slot) {
+        let (from, grant) = (stream.peer_address().ip(), self.buffers.grant());
+        let (server, bytes) = (&self.server, grant.buffer_bytes());
+        let Some(acceptor) = &self.acceptor else {
+            let stream = HttpStream::new(stream);
+            return server.serve_console(&console, (stream, from), bytes, self.stopped).await;
+        };
+        if let Some(stream) = acceptor.accept(stream).await {
+            server.serve_console(&console, (stream, from), bytes, self.stopped).await;
+        }
+    }
+
+    /// `slot` counts the connection among the clients, until it has proved to be a peer.
+    async fn enter(self, stream: TcpStream, slot: Slot) {
+        let from = stream.peer_address().ip();
+        match (&self.acceptor, &self.peers) {
+            (Some(acceptor), peers) => match acceptor.accept(stream).await {
+                Some(stream) if peers.is_some() && stream.is_of_peer() => {
+                    self.serve_peer(stream.for_peer(), slot).await;
+                }
+                Some(stream) => self.serve_client(stream, &slot, from).await,
+                None => {}
+            },
+            (None, Some(_)) => match Caller::of(&self.runtime, stream).await {
+                Caller::Peer(stream) => self.serve_peer(stream, slot).await,
+                Caller::Client(stream) => self.serve_client(stream, &slot, from).await,
+                Caller::Nobody => {}
+            },
+            (None, None) => self.serve_client(HttpStream::new(stream), &slot, from).await,
+        }
+    }
+
+    async fn serve_client(
+        &self,
+        stream: impl hyper::rt::Read + hyper::rt::Write + Unpin + 'static,
+        slot: &Slot,
+        from: IpAddr,
+    ) {
+        let stopped = self.stopped.clone();
+        if !slot.is_served() {
+            return self.server.turn_away(stream, from, stopped).await;
+        }
+        let grant = self.buffers.grant();
+        self.server.serve_connection(stream, from, grant.buffer_bytes(), stopped).await;
+    }
+
+    /// The slot is dropped when the handshake has succeeded.
+    async fn serve_peer(&self, stream: impl Stream, untrusted: Slot) {
+        let Some(peers) = self.peers.clone() else { return };
+        let ForPeers { identity, reach, credit_bytes, serving } = peers;
+        let identity = reach.narrow(identity);
+        let runtime = self.runtime.clone();
+        let served =
+            pin!(service::serve(runtime, stream, identity, credit_bytes, serving, untrusted));
+        let Either::Right(((peer, ended), _)) = select(self.peers_closed.clone(), served).await
+        else {
+            return;
+        };
+        match (peer, ended) {
+            (Some(peer), ended) => tracing::debug!(?peer, %ended, "a peer's connection ended"),
+            (None, ended) => tracing::warn!(%ended, "a node was refused as a peer"),
+        }
+    }
+
+    /// Ends the connections of peers, before the drives are closed. A peer waits for a node that is not connected, but
+    /// takes the refusal of a closed drive as final.
+    pub(super) fn close_to_peers(&self) {
+        self.serves_peers.take();
+    }
+
+    /// Waits until the connections of clients are closed, but not for ever.
+    pub(super) async fn drain(&self) {
+        let deadline = self.runtime.now().plus(DRAIN);
+        while self.clients.count() > 0 {
+            if self.runtime.now() >= deadline {
+                let open = self.clients.count();
+                tracing::warn!(open, "closed connections that did not finish in time");
+                return;
+            }
+            self.runtime.sleep(DRAIN_LOOK).await;
+        }
+    }
+}
+
+/// Serves a pending connection, and closes it if it is evicted.
+async fn until(eviction: Eviction, serving: impl Future<Output = ()>) {
+    select(pin!(eviction.happens()), pin!(serving)).await;
+}

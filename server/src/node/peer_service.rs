@@ -1,0 +1,105 @@
+//! Answers the requests and calls of other nodes.
+
+use basalt_cluster::supervisor::Bay;
+use std::rc::Rc;
+
+use basalt_admin::freeze::Frost;
+use basalt_admin::stream_source::Witness;
+use basalt_cluster::drives::Drive;
+use basalt_cluster::drives::location::LocalBay;
+use basalt_cluster::peers::nodes::Nodes;
+use basalt_cluster::shutdown::Ending;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::superblock::SetCount;
+use basalt_engine::units::{DeploymentId, DriveIndex, SetIndex};
+use basalt_net::cores::CoreMailbox;
+use basalt_net::mailbox::Replies;
+use basalt_net::node::NodeIndex;
+use basalt_net::service::Service;
+use basalt_net::wire::message::Asked;
+use basalt_net::wire::message::call::{Call, CallAnswer, SeatFound, Standing};
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, join_all};
+
+/// This node's drive positions and their locations.
+pub(super) type OwnSeats = Vec<(SetIndex, DriveIndex, Drive)>;
+
+/// The service that a running node offers to peers.
+pub(super) struct Serving {
+    pub(super) runtime: GlommioRuntime,
+    pub(super) mailbox: CoreMailbox,
+    pub(super) deployment: DeploymentId,
+    pub(super) sets: SetCount,
+    pub(super) seats: Rc<OwnSeats>,
+    pub(super) nodes: Nodes,
+    pub(super) ending: Ending,
+    pub(super) witness: Witness,
+    pub(super) frost: Frost,
+}
+
+impl Service for Serving {
+    fn ask(&self, asked: Asked) -> Replies {
+        self.mailbox.send_to_own(asked.set, asked.requests)
+    }
+
+    fn call(&self, _from: NodeIndex, call: Call) -> LocalBoxFuture<'static, CallAnswer> {
+        match call {
+            Call::Identify { .. } => {
+                let looks = (0..self.seats.len()).map(|seat| self.look(seat)).collect::<Vec<_>>();
+                async move { CallAnswer::Seats(join_all(looks).await) }.boxed_local()
+            }
+            Call::Format { .. } | Call::Mark { .. } => {
+                let refused = CallAnswer::Refused("this node has already started".to_owned());
+                std::future::ready(refused).boxed_local()
+            }
+            Call::Describe => {
+                let description = CallAnswer::Description(self.nodes.describe());
+                std::future::ready(description).boxed_local()
+            }
+            Call::End { restarts } => {
+                tracing::info!(
+                    restarts,
+                    "stopping: an administrator requested it through another node"
+                );
+                self.ending.end(restarts);
+                std::future::ready(CallAnswer::Done).boxed_local()
+            }
+            Call::Freeze { is_frozen } => {
+                let freezing = self.frost.clone().set(is_frozen);
+                let answer = |done: Result<(), _>| {
+                    done.map_or_else(CallAnswer::Refused, |()| CallAnswer::Done)
+                };
+                freezing.map(answer).boxed_local()
+            }
+            Call::Tell { topic, after } => {
+                self.witness.clone().tell(topic, after).map(CallAnswer::Told).boxed_local()
+            }
+        }
+    }
+}
+
+impl Serving {
+    /// What stands at one of this node's seats: the drive that is open there says it itself.
+    fn look(&self, seat: usize) -> impl Future<Output = SeatFound> + use<> {
+        let (set, position, drive) = self.seats[seat].clone();
+        let (runtime, deployment, sets) = (self.runtime.clone(), self.deployment, self.sets);
+        let mut replies = self.mailbox.send_to_own(set, vec![(position, Request::Status)]);
+        async move {
+            let standing = match replies.next().await {
+                Some((_, Reply::Status(status))) => Standing::Drive {
+                    drive: status.drive,
+                    deployment,
+                    set,
+                    position,
+                    sets,
+                    forming: false,
+                    map: status.map,
+                },
+                _ => LocalBay::new(runtime, drive).look().await.into(),
+            };
+            SeatFound { set, position, standing }
+        }
+    }
+}

@@ -1,0 +1,537 @@
+//! Parameter and result types of the object layer.
+
+use std::future::Future;
+
+use basalt_engine::checksum::crc64;
+use basalt_engine::record::{Etag, GivenId, Protection};
+use basalt_engine::units::{Incarnation, OperationId, VersionId};
+use bytes::Bytes;
+use md5::{Digest, Md5};
+
+use crate::bucket::encryption::DefaultEncryption;
+use crate::bucket::exempt::Exempt;
+use crate::bucket::lock::Lock;
+use crate::bucket::quota::Quota;
+use crate::bucket::rules::Edition;
+use crate::encryption::envelope::Envelope;
+use crate::error::{Result, SourceError};
+use crate::version::VersionName;
+
+pub const DAY_MS: u64 = 24 * 3600 * 1000;
+
+/// The bytes of a PUT as they arrive, already decoded from any transfer encoding.
+pub trait Source {
+    /// The next bytes, never empty; `None` at the end. The caller has told [`Put::size`], and more
+    /// than that is an error.
+    fn next(&mut self) -> impl Future<Output = std::result::Result<Option<Bytes>, SourceError>>;
+
+    /// Offers to bring the SHA-256 of all bytes to [`Self::finish`], which costs less beside their MD5
+    /// than by itself. Whether that is wanted; who is told so has to bring it.
+    fn delegate_sha256(&mut self) -> bool {
+        false
+    }
+
+    /// Called once after the end: every signature and checksum is verified now, before anything
+    /// becomes visible. Returns the checksums to keep with the object.
+    /// `sums` are those of all bytes, which the object layer has anyway.
+    fn finish(&mut self, sums: &Sums) -> std::result::Result<Vec<Checksum>, SourceError>;
+}
+
+/// The digests that are computed for every body.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Sums {
+    pub md5: [u8; 16],
+    pub crc64: u64,
+    /// Only after [`Source::delegate_sha256`].
+    pub sha256: Option<[u8; 32]>,
+}
+
+impl Sums {
+    pub fn of(bytes: &[u8]) -> Self {
+        Self { md5: Md5::digest(bytes).into(), crc64: crc64(bytes), sha256: None }
+    }
+
+    /// Whether this checksum is always computed.
+    pub fn have(algorithm: Algorithm) -> bool {
+        matches!(algorithm, Algorithm::Md5 | Algorithm::Crc64Nvme)
+    }
+
+    /// The value of a checksum that is always computed.
+    pub fn value(&self, algorithm: Algorithm) -> Option<Vec<u8>> {
+        match algorithm {
+            Algorithm::Md5 => Some(self.md5.to_vec()),
+            Algorithm::Crc64Nvme => Some(self.crc64.to_be_bytes().to_vec()),
+            Algorithm::Sha256 => self.sha256.map(Vec::from),
+            _ => None,
+        }
+    }
+}
+
+/// S3's checksum algorithms. The numbers are stored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[repr(u8)]
+pub enum Algorithm {
+    Crc32 = 1,
+    Crc32c = 2,
+    Crc64Nvme = 3,
+    Sha1 = 4,
+    Sha256 = 5,
+    Md5 = 6,
+    Sha512 = 7,
+    XxHash64 = 8,
+    XxHash3 = 9,
+    XxHash128 = 10,
+}
+
+impl Algorithm {
+    /// In the order in which S3 names them.
+    pub const ALL: [Self; 10] = [
+        Self::Crc32,
+        Self::Crc32c,
+        Self::Crc64Nvme,
+        Self::Md5,
+        Self::Sha1,
+        Self::Sha256,
+        Self::Sha512,
+        Self::XxHash128,
+        Self::XxHash3,
+        Self::XxHash64,
+    ];
+    /// The algorithm used when the client specifies no checksum.
+    pub const DEFAULT: Self = Self::Crc64Nvme;
+
+    /// As S3 writes it: `CRC32C`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Crc32 => "CRC32",
+            Self::Crc32c => "CRC32C",
+            Self::Crc64Nvme => "CRC64NVME",
+            Self::Sha1 => "SHA1",
+            Self::Sha256 => "SHA256",
+            Self::Md5 => "MD5",
+            Self::Sha512 => "SHA512",
+            Self::XxHash64 => "XXHASH64",
+            Self::XxHash3 => "XXHASH3",
+            Self::XxHash128 => "XXHASH128",
+        }
+    }
+    pub fn length_bytes(self) -> usize {
+        match self {
+            Self::Crc32 | Self::Crc32c => 4,
+            Self::Crc64Nvme | Self::XxHash64 | Self::XxHash3 => 8,
+            Self::Md5 | Self::XxHash128 => 16,
+            Self::Sha1 => 20,
+            Self::Sha256 => 32,
+            Self::Sha512 => 64,
+        }
+    }
+}
+
+/// A checksum that is kept with an object or a part.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Checksum {
+    pub algorithm: Algorithm,
+    /// Big-endian, as S3 shows it in base64.
+    pub value: Vec<u8>,
+    /// Whether it is the checksum of the parts' checksums (S3's COMPOSITE) or of all bytes.
+    pub composite: bool,
+}
+
+/// User metadata and content headers: lower-case names without `x-amz-meta-` mangling, that is,
+/// exactly the response headers to send, `x-amz-meta-` included.
+pub type Metadata = Vec<(String, String)>;
+
+/// An object's tags in the order in which they were given; no key occurs twice.
+pub type Tags = Vec<(String, String)>;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum StorageClass {
+    #[default]
+    Standard = 0,
+    ReducedRedundancy = 1,
+}
+
+impl StorageClass {
+    /// The class of a record's stored number.
+    pub fn from_stored(number: u8) -> Self {
+        if number == 1 { Self::ReducedRedundancy } else { Self::Standard }
+    }
+}
+
+/// A write's precondition on the key's current object.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum Condition {
+    #[default]
+    None,
+    /// If-None-Match: * (the key must be absent).
+    Absent,
+    /// If-Match: * (the key must be there).
+    Present,
+    /// If-Match: the ETag as text without quotes.
+    Matches(String),
+    /// If-None-Match: the ETag as text without quotes; an absent key differs from all.
+    Differs(String),
+    /// The key's record is the very one that this operation wrote: another that describes the same version
+    /// may name other payloads.
+    Record(OperationId),
+}
+
+#[derive(Clone, Debug)]
+pub struct Put {
+    pub bucket: String,
+    pub key: Bytes,
+    pub size: u64,
+    pub class: StorageClass,
+    pub metadata: Metadata,
+    pub tags: Tags,
+    pub condition: Condition,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Written {
+    pub etag: Etag,
+    pub version: VersionId,
+    /// `None` where no versions are kept.
+    pub name: Option<VersionName>,
+    pub checksums: Vec<Checksum>,
+    pub size: u64,
+    pub modified_ms: u64,
+    pub tags: Tags,
+    /// Where it is encrypted.
+    pub envelope: Option<Envelope>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Bucket {
+    pub name: String,
+    pub created_ms: u64,
+    pub incarnation: Incarnation,
+    pub versioning: Versioning,
+    /// Keys that keep no versions all the same.
+    pub exempt: Exempt,
+    /// What it may have, all versions counted.
+    pub quota_bytes: Option<u64>,
+    pub lock: Option<Lock>,
+    /// Of its lifecycle.
+    pub rules: Option<Edition>,
+    /// Of its replication rules.
+    pub replication: Option<Edition>,
+    pub encryption: Option<DefaultEncryption>,
+}
+
+impl Bucket {
+    pub(crate) fn quota(&self) -> Quota {
+        Quota { bucket: self.incarnation, bytes_max: self.quota_bytes }
+    }
+
+    /// The versioning state that applies to a write of this key.
+    pub fn versioning_of(&self, key: &[u8]) -> Versioning {
+        match self.versioning {
+            Versioning::Enabled if self.exempt.holds(key) => Versioning::Suspended,
+            versioning => versioning,
+        }
+    }
+}
+
+/// Whether a bucket keeps versions. The numbers are stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[repr(u8)]
+pub enum Versioning {
+    /// It never did, and nothing of it shows.
+    #[default]
+    Unset = 0,
+    /// Every version gets an id and is kept.
+    Enabled = 1,
+    /// New versions are null versions, of which there is one; those with an id are kept.
+    Suspended = 2,
+}
+
+/// The target of a DELETE.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Deletion {
+    pub key: Bytes,
+    /// Removes this version for good.
+    pub version: Option<VersionName>,
+    pub condition: Condition,
+    /// A retention in governance mode does not keep the version.
+    pub may_govern: bool,
+}
+
+impl Deletion {
+    /// A deletion of the current version.
+    pub fn of(key: Bytes) -> Self {
+        Self { key, version: None, condition: Condition::None, may_govern: false }
+    }
+}
+
+/// What a DELETE did.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Deleted {
+    /// The delete marker that was made, or the version that is removed; `None` where no versions are
+    /// kept.
+    pub version: Option<VersionName>,
+    /// The version is a delete marker.
+    pub marker: bool,
+    /// There was nothing to delete.
+    pub was_absent: bool,
+}
+
+impl Deleted {
+    pub fn absent(version: Option<VersionName>) -> Self {
+        Self { version, marker: false, was_absent: true }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObjectInfo {
+    /// Of the record that says this: another may say the same and have other payloads.
+    pub operation: OperationId,
+    pub size: u64,
+    pub etag: Etag,
+    pub modified_ms: u64,
+    pub class: StorageClass,
+    /// `None` where no versions are kept.
+    pub version: Option<VersionName>,
+    pub metadata: Metadata,
+    pub tags: Tags,
+    pub checksums: Vec<Checksum>,
+    pub protection: Protection,
+    /// `None` if no legal hold was ever set.
+    pub legal_hold: Option<bool>,
+    /// Where it is encrypted.
+    pub envelope: Option<Envelope>,
+    /// That has its bytes.
+    pub tier: Option<String>,
+}
+
+/// A part of a multipart object.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObjectPart {
+    pub number: u32,
+    /// Where it stands in the object.
+    pub span: Span,
+    /// At most one; kept where every part has one.
+    pub checksums: Vec<Checksum>,
+}
+
+/// Bytes `start..end` of an object, `end <= size`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Span {
+    pub start: u64,
+    pub end: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct List {
+    pub bucket: String,
+    pub prefix: Bytes,
+    pub delimiter: Option<Bytes>,
+    /// Exclusive: marker, start-after, or what [`Listing::next`] said.
+    pub after: Option<ListFrom>,
+    pub limit: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ListFrom {
+    Key(Bytes),
+    /// A common prefix: everything under it is passed over.
+    Prefix(Bytes),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Listing {
+    pub entries: Vec<Listed>,
+    /// Set when the listing is truncated: where the next page begins.
+    pub next: Option<ListFrom>,
+}
+
+#[derive(Clone, Debug)]
+pub enum Listed {
+    Object(ListedObject),
+    CommonPrefix(Bytes),
+}
+
+#[derive(Clone, Debug)]
+pub struct ListVersions {
+    pub bucket: String,
+    pub prefix: Bytes,
+    pub delimiter: Option<Bytes>,
+    /// Exclusive.
+    pub after: Option<VersionsFrom>,
+    pub limit: u32,
+}
+
+/// The position from which a version listing continues.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum VersionsFrom {
+    /// Behind every version of this key.
+    Key(Bytes),
+    /// Behind this version of this key.
+    Version(Bytes, VersionName),
+    /// Behind everything under this common prefix.
+    Prefix(Bytes),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct VersionListing {
+    pub entries: Vec<ListedVersion>,
+    pub next: Option<VersionsFrom>,
+}
+
+#[derive(Clone, Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "most entries are versions, and none is to cost an allocation"
+)]
+pub enum ListedVersion {
+    Version {
+        object: ListedObject,
+        name: VersionName,
+        is_latest: bool,
+        /// It is a delete marker.
+        is_marker: bool,
+    },
+    CommonPrefix(Bytes),
+}
+
+#[derive(Clone, Debug)]
+pub struct ListedObject {
+    pub key: Bytes,
+    pub size: u64,
+    pub etag: Etag,
+    pub modified_ms: u64,
+    pub class: StorageClass,
+    /// That has its bytes.
+    pub tier: Option<String>,
+    /// The kept checksums' algorithms, for S3's ChecksumAlgorithm.
+    pub checksums: Vec<Checksum>,
+    /// Its metadata and tags as they rest.
+    pub(crate) kept: Bytes,
+    pub(crate) operation: OperationId,
+    pub(crate) protection: Protection,
+    pub(crate) is_lost: bool,
+    /// Something is still to be done about it.
+    pub(crate) is_pending: bool,
+}
+
+/// A part of a multipart upload as CompleteMultipartUpload names it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PartName {
+    pub number: u32,
+    /// Text without quotes.
+    pub etag: String,
+    /// Checksums that the completion repeats; compared with the part's where both are there.
+    pub checksums: Vec<Checksum>,
+}
+
+/// Whether a multipart upload's checksum is that of all bytes or of the parts' checksums.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct UploadChecksum {
+    pub algorithm: Algorithm,
+    pub composite: bool,
+}
+
+impl UploadChecksum {
+    /// Applies to an upload created without a checksum algorithm.
+    pub const DEFAULT: Self = Self { algorithm: Algorithm::DEFAULT, composite: false };
+}
+
+/// The attributes of the future object, given when a multipart upload is created.
+#[derive(Clone, Debug, Default)]
+pub struct NewUpload {
+    pub class: StorageClass,
+    pub metadata: Metadata,
+    pub tags: Tags,
+    pub checksum: Option<UploadChecksum>,
+    pub protection: Protection,
+    /// The id of the version of another store whose replica it is to be.
+    pub original: Option<GivenId>,
+}
+
+/// The values that a completion request states for the whole object. A mismatch fails the request.
+#[derive(Clone, Debug, Default)]
+pub struct Claims {
+    pub checksums: Vec<Checksum>,
+    pub size: Option<u64>,
+    /// Whether the checksum is composite.
+    pub composite: Option<bool>,
+    /// Of a replica, and of nothing else: when its original was written.
+    pub original_ms: Option<u64>,
+}
+
+#[derive(Clone, Debug)]
+pub struct UploadInfo {
+    pub key: Bytes,
+    pub checksum: Option<UploadChecksum>,
+    pub class: StorageClass,
+    pub tags: Tags,
+    pub protection: Protection,
+    pub envelope: Option<Envelope>,
+}
+
+#[derive(Clone, Debug)]
+pub struct ListUploads {
+    pub bucket: String,
+    pub prefix: Bytes,
+    pub delimiter: Option<Bytes>,
+    pub after: Option<UploadsFrom>,
+    pub limit: u32,
+}
+
+/// The position from which an upload listing continues.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum UploadsFrom {
+    /// Behind every upload to this key.
+    Key(Bytes),
+    /// Behind the upload to this key that has this id.
+    Upload(Bytes, String),
+    /// Behind everything under this common prefix.
+    Prefix(Bytes),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct UploadListing {
+    pub entries: Vec<ListedUpload>,
+    pub next: Option<UploadsFrom>,
+}
+
+#[derive(Clone, Debug)]
+pub enum ListedUpload {
+    Upload(OpenUpload),
+    CommonPrefix(Bytes),
+}
+
+#[derive(Clone, Debug)]
+pub struct OpenUpload {
+    pub key: Bytes,
+    pub id: String,
+    pub begun_ms: u64,
+    pub class: StorageClass,
+    pub checksum: Option<UploadChecksum>,
+}
+
+#[derive(Clone, Debug)]
+pub struct PartListing {
+    pub upload: UploadInfo,
+    pub parts: Vec<ListedPart>,
+    pub is_truncated: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct ListedPart {
+    pub number: u32,
+    pub size: u64,
+    pub etag: Etag,
+    pub modified_ms: u64,
+    pub checksums: Vec<Checksum>,
+}
+
+/// A body to send: bytes in order, each verified.
+pub trait Body {
+    fn next(&mut self) -> impl Future<Output = Result<Option<Bytes>>>;
+
+    /// What has the bytes that are still to come kept for a while, where they need that. For who pauses.
+    fn keeper(&self) -> Option<Box<dyn Fn()>> {
+        None
+    }
+}

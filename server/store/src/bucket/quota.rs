@@ -1,0 +1,180 @@
+//! Bucket quotas, in bytes over all versions. A write that would exceed the quota is rejected
+//! before it starts.
+//!
+//! A core adds its own writes to the usage that drives last reported. Writes on other cores since
+//! that report can exceed the quota.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ahash::AHashMap;
+use basalt_engine::record::Record;
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::units::Incarnation;
+use basalt_net::mailbox::Mailbox;
+
+use crate::api::Versioning;
+use crate::error::{Error, Result};
+use crate::store::Store;
+use crate::version::is_null;
+
+/// For so long what drives told is taken as it is. Then they are asked again, beside the writes.
+const FRESH: Duration = Duration::from_secs(1);
+/// What is older is nothing to go by: the write waits for an answer.
+const STALE: Duration = Duration::from_secs(5);
+const BUCKETS_REMEMBERED_MAX: usize = 10_000;
+
+/// A bucket and its quota.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Quota {
+    pub bucket: Incarnation,
+    pub bytes_max: Option<u64>,
+}
+
+/// This core's cached usage of buckets that have a quota.
+#[derive(Clone, Default)]
+pub(crate) struct Known(Rc<RefCell<AHashMap<Incarnation, Used>>>);
+
+#[derive(Clone, Copy, Default)]
+struct Used {
+    told_bytes: u64,
+    /// When the last question began, and when the last one ended.
+    asked: Option<Moment>,
+    answered: Option<Moment>,
+    /// Of writes of this core that are under way, and of all that ended.
+    under_way: u64,
+    ended: u64,
+    /// How much had ended when drives were asked for what they told.
+    told_ended: u64,
+}
+
+impl Used {
+    /// Drives had `told_bytes` when so much had ended. Of questions that meet the later one counts.
+    fn tell(&mut self, told_bytes: u64, ended: u64) {
+        if ended >= self.told_ended {
+            self.told_bytes = told_bytes;
+            // It may have been forgotten meanwhile, and counts anew.
+            self.told_ended = ended.min(self.ended);
+        }
+    }
+
+    fn bytes(&self) -> u64 {
+        self.told_bytes + self.under_way + (self.ended - self.told_ended)
+    }
+}
+
+/// Quota reserved for the duration of one write.
+pub(crate) struct Claimed {
+    known: Known,
+    bucket: Incarnation,
+    bytes: u64,
+    is_written: bool,
+}
+
+impl Claimed {
+    /// The write is decided.
+    pub(crate) fn written(mut self) {
+        self.is_written = true;
+    }
+}
+
+impl Drop for Claimed {
+    fn drop(&mut self) {
+        self.known.with(self.bucket, |used| {
+            used.under_way -= self.bytes;
+            used.ended += if self.is_written { self.bytes } else { 0 };
+        });
+    }
+}
+
+impl Known {
+    fn with<T>(&self, bucket: Incarnation, look: impl FnOnce(&mut Used) -> T) -> T {
+        look(self.0.borrow_mut().entry(bucket).or_default())
+    }
+
+    /// Drives are asked from now on. What has ended by now is in their answer, but for what they learn just then.
+    fn ask(&self, bucket: Incarnation, now: Moment) -> u64 {
+        let mut known = self.0.borrow_mut();
+        if known.len() >= BUCKETS_REMEMBERED_MAX {
+            known.retain(|_, used| used.under_way > 0);
+        }
+        let used = known.entry(bucket).or_default();
+        used.asked = Some(now);
+        used.ended
+    }
+
+    fn claim(&self, Quota { bucket, bytes_max }: Quota, bytes: u64) -> Result<Claimed> {
+        let bytes_max = bytes_max.unwrap_or(u64::MAX);
+        self.with(bucket, |used| {
+            if used.bytes().saturating_add(bytes) > bytes_max {
+                return Err(Error::QuotaExceeded { bytes_max });
+            }
+            used.under_way += bytes;
+            Ok(())
+        })?;
+        Ok(Claimed { known: self.clone(), bucket, bytes, is_written: false })
+    }
+}
+
+impl Store {
+    /// Room for `bytes` more in a bucket. Nothing is asked where it has no quota.
+    pub(crate) async fn claim_room(&self, quota: Quota, bytes: u64) -> Result<Option<Claimed>> {
+        if quota.bytes_max.is_none() {
+            return Ok(None);
+        }
+        let now = self.runtime().now();
+        let is_within = |limit, then: Option<Moment>| then.is_some_and(|at| now.since(at) < limit);
+        let Used { asked, answered, .. } = self.quotas().with(quota.bucket, |used| *used);
+        if !is_within(STALE, answered) {
+            self.ask_for_usage(quota.bucket).await;
+        } else if !is_within(FRESH, asked) {
+            let store = self.clone();
+            self.runtime().spawn(async move { store.ask_for_usage(quota.bucket).await });
+        }
+        if let Ok(claimed) = self.quotas().claim(quota, bytes) {
+            return Ok(Some(claimed));
+        }
+        // Much may have been deleted since: nothing is refused by what was told before.
+        self.ask_for_usage(quota.bucket).await;
+        self.quotas().claim(quota, bytes).map(Some)
+    }
+
+    /// Where no drive tells, as while all other nodes are of an earlier release, it stays as it was.
+    async fn ask_for_usage(&self, bucket: Incarnation) {
+        let known = self.quotas();
+        let ended = known.ask(bucket, self.runtime().now());
+        let usage = self.bucket_usage(bucket).await;
+        known.with(bucket, |used| {
+            used.answered = Some(self.runtime().now());
+            if let Ok(usage) = usage {
+                used.tell(usage.bytes, ended);
+            }
+        });
+    }
+}
+
+/// Bytes that a write takes the place of, where it is not kept beside them.
+pub(crate) fn replaced_bytes(versioning: Versioning, head: Option<&Record>) -> u64 {
+    let replaced = head.filter(|head| versioning != Versioning::Enabled && is_null(head));
+    replaced.map_or(0, Record::size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_ended_since_a_question_counts_however_many_meet() {
+        let mut used = Used { ended: 100, ..Used::default() };
+        // Two ask now, and 50 more bytes are written before they are answered.
+        used.ended += 50;
+        used.tell(100, 100);
+        assert_eq!(used.bytes(), 150);
+        used.tell(100, 100);
+        assert_eq!(used.bytes(), 150);
+        used.tell(150, 150);
+        used.tell(100, 100);
+        assert_eq!(used.bytes(), 150, "the earlier question was answered last");
+    }
+}

@@ -1,0 +1,99 @@
+//! Bucket usage, read from counters that drives update as keys change. No key scan is needed.
+//!
+//! The drives of a set agree once all keys are settled. Until then some may lag, so the median of a
+//! few drives is used.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::units::{DriveIndex, Incarnation, SetIndex};
+use basalt_engine::usage::Usage;
+use basalt_net::mailbox::Mailbox;
+use futures_util::future::join_all;
+
+use crate::api::Bucket;
+use crate::error::{Error, Result};
+use crate::key::asking::STEP_DEADLINE;
+use crate::store::Store;
+
+/// Buckets that a drive tells of at a time.
+const PAGE_BUCKETS: u32 = 1000;
+const DRIVES_ASKED: usize = 3;
+
+type Page = (Vec<(Incarnation, Usage)>, bool);
+
+impl Store {
+    /// All buckets with their usage.
+    pub async fn used_buckets(&self) -> Result<Vec<(Bucket, Usage)>> {
+        let buckets = self.buckets().await?;
+        let mut usages = BTreeMap::<Incarnation, Usage>::new();
+        for set in self.sets() {
+            for (bucket, usage) in self.usage_of_set(set).await? {
+                let sum = usages.entry(bucket).or_default();
+                *sum = sum.plus(usage);
+            }
+        }
+        let used = |bucket: Bucket| {
+            let usage = usages.remove(&bucket.incarnation).unwrap_or_default();
+            (bucket, usage)
+        };
+        Ok(buckets.into_iter().map(used).collect())
+    }
+
+    /// The usage of each bucket on one set.
+    pub async fn usage_of_set(&self, set: SetIndex) -> Result<BTreeMap<Incarnation, Usage>> {
+        let (mut usages, mut after) = (BTreeMap::new(), None);
+        loop {
+            let (page, more) = self.told_of_usage(set, after, PAGE_BUCKETS).await?;
+            after = page.last().map(|(bucket, _)| *bucket);
+            usages.extend(page);
+            if !more {
+                return Ok(usages);
+            }
+        }
+    }
+
+    /// The usage of one bucket over all sets.
+    pub async fn bucket_usage(&self, bucket: Incarnation) -> Result<Usage> {
+        let before = bucket.0.checked_sub(1).map(Incarnation);
+        let asked = self.sets().map(|set| self.told_of_usage(set, before, 1));
+        let mut sum = Usage::default();
+        for told in join_all(asked).await {
+            let (found, _) = told?;
+            let own = found.into_iter().find(|(found, _)| *found == bucket);
+            sum = own.map_or(sum, |(_, usage)| sum.plus(usage));
+        }
+        Ok(sum)
+    }
+
+    async fn told_of_usage(
+        &self,
+        set: SetIndex,
+        after: Option<Incarnation>,
+        limit: u32,
+    ) -> Result<Page> {
+        let drives = (0..self.mailbox().drive_count(set) as u8).map(DriveIndex);
+        let voting: Vec<DriveIndex> = drives.filter(|&drive| self.is_voting(set, drive)).collect();
+        for asked in voting.chunks(DRIVES_ASKED) {
+            let request = Request::Usage { after, limit };
+            let requests = asked.iter().map(|&drive| (drive, request.clone())).collect();
+            let mut replies = self.mailbox().send(set, requests);
+            let deadline = self.runtime().now().plus(STEP_DEADLINE);
+            let mut told = Vec::new();
+            while let Some((_, reply)) = self.next_before(&mut replies, deadline).await {
+                // Nodes of earlier releases say how their drives are instead.
+                if let Reply::Usage { buckets, more } = reply {
+                    told.push((buckets, more));
+                }
+            }
+            told.sort_by_key(|(buckets, _)| {
+                buckets.iter().map(|(_, usage)| (usage.versions, usage.bytes)).max()
+            });
+            if !told.is_empty() {
+                return Ok(told.swap_remove(told.len() / 2));
+            }
+        }
+        Err(Error::Unavailable { set, action: "report bucket usage", short_by: 1 })
+    }
+}

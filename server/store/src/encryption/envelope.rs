@@ -1,0 +1,169 @@
+//! Per-object keys and the envelopes that store them. The encoding (`docs/internals/format.md`,
+//! "Encryption") is: kind (u8), master key name and context (each with a u16 length), a 32-byte
+//! salt, and the key encrypted with AES-256-GCM.
+//!
+//! Invariant: each envelope is encrypted with its own key, whose derivation covers the salt and all
+//! of the envelope's other fields.
+
+use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+use aws_lc_rs::hmac;
+use bytes::{Buf, BufMut, Bytes};
+
+use super::packages::TAG_BYTES;
+use crate::wrapping::{KEY_BYTES, cipher, random};
+
+const SALT_BYTES: usize = 32;
+const CLOSED_BYTES: usize = KEY_BYTES + TAG_BYTES;
+/// Derives the key of the checksums. It is shorter than an MD5, so no ETag is a part of that key.
+const CHECKSUMS: &[u8] = b"checksums";
+
+/// An object's encryption type: SSE-S3, SSE-KMS or SSE-C.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Encryption {
+    Server,
+    /// The server's too, by the name that its master key had then, and with what the writer wanted said of it.
+    Master {
+        name: String,
+        context: String,
+    },
+    Customer,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Envelope {
+    encryption: Encryption,
+    bytes: Bytes,
+}
+
+/// An object's unwrapped key.
+pub(crate) struct ObjectKey {
+    pub cipher: LessSafeKey,
+    pub envelope: Envelope,
+    key: [u8; KEY_BYTES],
+}
+
+impl ObjectKey {
+    pub(crate) fn new(encryption: &Encryption, wrapping: &[u8; KEY_BYTES]) -> Self {
+        let (kind, name, context) = match encryption {
+            Encryption::Server => (1, "", ""),
+            Encryption::Master { name, context } => (2, name.as_str(), context.as_str()),
+            Encryption::Customer => (3, "", ""),
+        };
+        let mut bytes = vec![kind];
+        for text in [name, context] {
+            bytes.put_u16_le(u16::try_from(text.len()).expect("it came in a header"));
+            bytes.put_slice(text.as_bytes());
+        }
+        bytes.put_slice(&random::<SALT_BYTES>());
+        let key = random::<KEY_BYTES>();
+        let mut closed = key.to_vec();
+        closing(wrapping, &bytes)
+            .seal_in_place_append_tag(only_nonce(), Aad::empty(), &mut closed)
+            .expect("it is short");
+        bytes.put_slice(&closed);
+        let envelope = Envelope { encryption: encryption.clone(), bytes: bytes.into() };
+        Self { cipher: cipher(&key), envelope, key }
+    }
+
+    /// The ETag of a body with that MD5. Under a customer's key it tells nothing of the body, and is still the same for a part
+    /// that is sent twice.
+    pub(super) fn etag(&self, md5: [u8; 16]) -> [u8; 16] {
+        if !self.envelope.is_of_customer() {
+            return md5;
+        }
+        let signed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.key), &md5);
+        *signed.as_ref().first_chunk().expect("SHA-256 has 32 bytes")
+    }
+
+    /// Encrypts the checksums of the whole object, of which a key only ever has one set.
+    pub(crate) fn encrypt_checksums(&self, encoded: &[u8]) -> Vec<u8> {
+        let mut bytes = encoded.to_vec();
+        closing(&self.key, CHECKSUMS)
+            .seal_in_place_append_tag(only_nonce(), Aad::empty(), &mut bytes)
+            .expect("they are short");
+        bytes
+    }
+
+    /// `None` if they were altered.
+    pub(crate) fn decrypt_checksums(&self, encrypted: &[u8]) -> Option<Bytes> {
+        let (key, mut bytes) = (closing(&self.key, CHECKSUMS), encrypted.to_vec());
+        Some(Bytes::copy_from_slice(
+            key.open_in_place(only_nonce(), Aad::empty(), &mut bytes).ok()?,
+        ))
+    }
+}
+
+impl Envelope {
+    pub fn encryption(&self) -> &Encryption {
+        &self.encryption
+    }
+
+    pub(crate) fn is_of_customer(&self) -> bool {
+        self.encryption == Encryption::Customer
+    }
+
+    pub(crate) fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// `None` if the bytes are anything else.
+    pub(crate) fn decode(bytes: &Bytes) -> Option<Self> {
+        let (kind, mut rest) = bytes.split_first()?;
+        let mut text = || {
+            let length = rest.try_get_u16_le().ok()?;
+            let (text, behind) = rest.split_at_checked(length.into())?;
+            rest = behind;
+            String::from_utf8(text.to_vec()).ok()
+        };
+        let encryption = match (kind, text()?, text()?) {
+            (1, ..) => Encryption::Server,
+            (2, name, context) => Encryption::Master { name, context },
+            (3, ..) => Encryption::Customer,
+            _ => return None,
+        };
+        (rest.len() == SALT_BYTES + CLOSED_BYTES).then(|| Self { encryption, bytes: bytes.clone() })
+    }
+
+    /// `None` where it was closed with another key, or altered.
+    pub(crate) fn open(&self, wrapping: &[u8; KEY_BYTES]) -> Option<ObjectKey> {
+        let (said, closed) = self.bytes.split_at(self.bytes.len() - CLOSED_BYTES);
+        let mut closed = closed.to_vec();
+        let key =
+            closing(wrapping, said).open_in_place(only_nonce(), Aad::empty(), &mut closed).ok()?;
+        let key: &[u8; KEY_BYTES] = (&*key).try_into().expect("the tag is gone");
+        Some(ObjectKey { cipher: cipher(key), envelope: self.clone(), key: *key })
+    }
+}
+
+/// The key that closes the envelope which begins with `said`.
+fn closing(wrapping: &[u8; KEY_BYTES], said: &[u8]) -> LessSafeKey {
+    let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, wrapping), said);
+    cipher(derived.as_ref().try_into().expect("SHA-256 has 32 bytes"))
+}
+
+/// Of a key that is used once.
+fn only_nonce() -> Nonce {
+    Nonce::assume_unique_for_key([0; NONCE_LEN])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_envelope_opens_with_its_key_and_as_it_was_written() {
+        let named = Encryption::Master { name: "key".to_owned(), context: "e30=".to_owned() };
+        for encryption in [Encryption::Server, named, Encryption::Customer] {
+            let envelope = ObjectKey::new(&encryption, &[7; 32]).envelope;
+            assert_eq!(Envelope::decode(envelope.bytes()).as_ref(), Some(&envelope));
+            assert!(envelope.open(&[7; 32]).is_some() && envelope.open(&[8; 32]).is_none());
+            for at in 0..envelope.bytes.len() {
+                let mut altered = envelope.bytes.to_vec();
+                altered[at] ^= 2;
+                let opened = Envelope::decode(&altered.into()).and_then(|one| one.open(&[7; 32]));
+                assert!(opened.is_none(), "byte {at}");
+                assert_eq!(Envelope::decode(&envelope.bytes.slice(..at)), None);
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The deployment's key-encryption key, which wraps the object keys of SSE-S3 and SSE-KMS. It is
+//! stored as a system value wrapped with the master key, so master key rotation rewraps one value
+//! and no objects.
+//!
+//! Invariant: the first write that needs the key creates it, and it is never replaced or removed.
+//! By then drives store it under their drive keys, so they retain no copy that a previous master
+//! key can decrypt.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::veil::KEY_OF_OBJECTS as NAME;
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+
+use super::Fault;
+use crate::error::{Error, Result};
+use crate::store::Store;
+use crate::wrapping::{KEY_BYTES, WrappingKeys, random};
+
+/// Between two attempts at a start, while drives are missing or another node is at it.
+const WRAP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// One core's state for the key-encryption key.
+#[derive(Default)]
+pub(crate) struct KeyOfObjects {
+    wrapping: RefCell<Option<Rc<WrappingKeys>>>,
+    opened: Cell<Option<[u8; KEY_BYTES]>>,
+}
+
+impl KeyOfObjects {
+    pub(super) fn wrapping(&self) -> Option<Rc<WrappingKeys>> {
+        self.wrapping.borrow().clone()
+    }
+
+    pub(super) fn encrypts_all(&self) -> bool {
+        self.wrapping.borrow().as_ref().is_some_and(|wrapping| wrapping.encrypts_all())
+    }
+
+    /// The key, and whether it is wrapped with a former one.
+    fn open(&self, wrapped: &[u8]) -> Result<([u8; KEY_BYTES], bool)> {
+        let wrapping = self.wrapping().ok_or(Fault::NoMasterKey)?;
+        let opened = wrapping.unwrap(NAME, &String::from_utf8_lossy(wrapped));
+        let (key, is_former) = opened.ok_or(Fault::WrappedOtherwise)?;
+        self.opened.set(Some(key));
+        Ok((key, is_former))
+    }
+
+    fn wrap(&self, key: &[u8; KEY_BYTES]) -> Result<Bytes> {
+        Ok(self.wrapping().ok_or(Fault::NoMasterKey)?.wrap(NAME, key).into())
+    }
+}
+
+impl Store {
+    /// Gives this core the operator's keys.
+    pub fn wrap_with(&self, wrapping: WrappingKeys) {
+        self.key_of_objects().wrapping.replace(Some(Rc::new(wrapping)));
+        self.key_of_objects().opened.set(None);
+    }
+
+    pub(super) async fn key_of_objects_to_read(&self) -> Result<[u8; KEY_BYTES]> {
+        let known = self.key_of_objects();
+        match known.opened.get() {
+            Some(key) => Ok(key),
+            None => Ok(known.open(&self.value(NAME).await?.ok_or(Fault::Altered)?)?.0),
+        }
+    }
+
+    /// It is made where there is none yet.
+    pub(crate) async fn key_of_objects_to_write(&self) -> Result<[u8; KEY_BYTES]> {
+        let known = self.key_of_objects();
+        loop {
+            if let Some(key) = known.opened.get() {
+                return Ok(key);
+            }
+            let before = self.value_to_change(NAME).await?;
+            if let Some(wrapped) = &before.bytes {
+                return Ok(known.open(wrapped)?.0);
+            }
+            self.require_all_upgraded("encryption").await?;
+            match self.change_value(before, Some(known.wrap(&random())?)).await {
+                Ok(()) | Err(Error::Conflict) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Once the drives respond, rewraps the key-encryption key with the current master key if it is
+    /// wrapped with a previous one. Logs any action that the operator must take.
+    pub async fn wrap_anew_at_start(self) {
+        loop {
+            match self.wrap_anew().await {
+                Ok(()) => return,
+                Err(Error::Encryption(fault)) => {
+                    return tracing::error!("encrypted objects need their master key: {fault}");
+                }
+                Err(_) => self.runtime().sleep(WRAP_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn wrap_anew(&self) -> Result<()> {
+        let before = self.value_to_change(NAME).await?;
+        let Some(wrapped) = &before.bytes else { return Ok(()) };
+        if let (key, true) = self.key_of_objects().open(wrapped)? {
+            self.master_key(None)?;
+            self.change_value(before, Some(self.key_of_objects().wrap(&key)?)).await?;
+            tracing::info!(
+                "key-encryption key rewrapped; objects no longer need the previous master key"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,317 @@
+//! The lifecycle pass over one bucket. Page by page, it expires or transitions the versions that
+//! are due, then aborts the multipart uploads that are due.
+//!
+//! The listing only yields candidates. Each deletion rereads the bucket to confirm that the rules
+//! are current, and is conditional on the evaluated record and its position among the key's
+//! versions. A pass can therefore stop at any point, and several can run concurrently.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
+
+use crate::api::{
+    Bucket, Condition, Deleted, Deletion, ListUploads, ListVersions, ListedUpload, ListedVersion,
+    UploadsFrom, VersionsFrom,
+};
+use crate::bucket::rules::Edition;
+use crate::delete::Deleter;
+use crate::error::{Error, Result};
+use crate::rules::lifecycle::{Due, Leaving, Rules, Seen, Standing, Succession};
+use crate::set_aside::SetAside;
+use crate::store::Store;
+use crate::tier::{Outages, Trip};
+use crate::version::annex::check_removal;
+
+const JOB: &str = "lifecycle";
+const PAGE: u32 = 500;
+const KEYS_IN_FLIGHT: usize = 32;
+const TRANSITIONS_IN_FLIGHT: usize = 8;
+/// The setting with the key that a long pass has come to. Whoever begins next goes on behind it, so that restarts and
+/// new rules do not keep the end of a large bucket waiting for ever.
+const BOOKMARK: &str = "lifecycle-bookmark";
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Counters of a core's lifecycle passes.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct ExpiryCounts {
+    pub judged: u64,
+    pub expired: u64,
+    pub aborted: u64,
+    pub failures: u64,
+    pub passes: u64,
+}
+
+impl ExpiryCounts {
+    pub fn add(&mut self, other: Self) {
+        self.judged += other.judged;
+        self.expired += other.expired;
+        self.aborted += other.aborted;
+        self.failures += other.failures;
+        self.passes += other.passes;
+    }
+}
+
+/// The result of processing one page.
+#[derive(Default)]
+pub struct Step {
+    /// How long it took to find out what is due.
+    pub looked: Duration,
+    pub is_last: bool,
+}
+
+pub struct Pass {
+    store: Store,
+    bucket: String,
+    edition: Edition,
+    rules: Rc<Rules>,
+    page: u32,
+    /// Those that are not done yet.
+    prefixes: VecDeque<Bytes>,
+    /// Within the first of them.
+    after: Option<VersionsFrom>,
+    succession: Succession,
+    uploads_after: Option<UploadsFrom>,
+    bookmarked: Moment,
+    /// The tiers that were needed so far.
+    checked: RefCell<BTreeSet<String>>,
+    outages: Outages,
+}
+
+impl Pass {
+    /// Starts a pass. Returns `None` if the bucket has no rules.
+    pub async fn begin(store: &Store, bucket: &str) -> Result<Option<Self>> {
+        let Some((edition, rules)) = store.rules(bucket).await? else { return Ok(None) };
+        // Without it the pass is only longer.
+        let bookmark = store.bucket_setting(bucket, BOOKMARK).await.unwrap_or_default();
+        let mut prefixes: VecDeque<Bytes> =
+            rules.prefixes().into_iter().map(|prefix| prefix.to_owned().into()).collect();
+        if let Some(key) = &bookmark {
+            prefixes.retain(|prefix| prefix > key || key.starts_with(prefix));
+        }
+        let within =
+            bookmark.filter(|key| prefixes.front().is_some_and(|first| key.starts_with(first)));
+        Ok(Some(Self {
+            store: store.clone(),
+            bucket: bucket.to_owned(),
+            edition,
+            rules,
+            page: PAGE,
+            prefixes,
+            after: within.map(VersionsFrom::Key),
+            succession: Succession::default(),
+            uploads_after: None,
+            bookmarked: store.runtime().now(),
+            checked: RefCell::default(),
+            outages: Outages::default(),
+        }))
+    }
+
+    /// Processes one page and reports each deletion to `announce` immediately. The pass must not be
+    /// used after an error.
+    pub async fn step(&mut self, announce: &impl AsyncFn(&Deletion, Deleted)) -> Result<Step> {
+        let Some(prefix) = self.prefixes.front().cloned() else {
+            let is_last = !self.rules.are_about_uploads() || self.abort_uploads().await?;
+            if is_last {
+                self.store.set_bucket_setting(&self.bucket, BOOKMARK, None).await?;
+                self.store.count_expiry(|counts| counts.passes += 1);
+            }
+            return Ok(Step { is_last, ..Step::default() });
+        };
+        self.leave_bookmark().await;
+        let began = self.store.runtime().now();
+        let dues = self.judge(prefix).await?;
+        let looked = self.store.runtime().now().since(began);
+        self.expire(&dues, announce).await;
+        let leaving = self.succession.take_leaving();
+        Box::pin(self.take_to_tiers(&leaving)).await;
+        Ok(Step { looked, is_last: false })
+    }
+
+    async fn leave_bookmark(&mut self) {
+        let (bucket, now) = (&self.bucket, self.store.runtime().now());
+        let Some(VersionsFrom::Version(key, _)) = &self.after else { return };
+        if now.since(self.bookmarked) < BOOKMARK_INTERVAL {
+            return;
+        }
+        self.bookmarked = now;
+        // Drives that are too full for it need the pass all the more.
+        if let Err(error) = self.store.set_bucket_setting(bucket, BOOKMARK, Some(key.clone())).await
+        {
+            tracing::debug!(bucket, %error, "could not save the position of the lifecycle pass");
+        }
+    }
+
+    /// What is due on the next page.
+    async fn judge(&mut self, prefix: Bytes) -> Result<Vec<Due>> {
+        let (bucket, after) = (self.bucket.clone(), self.after.clone());
+        let list = ListVersions { bucket, prefix, delimiter: None, after, limit: self.page };
+        // Versions that are left out make the others look newer, so nothing becomes due by that.
+        let aside = SetAside::new(JOB);
+        let listing = self.store.list_versions_for(list, Some(&aside)).await?;
+        self.store.count_expiry(|counts| counts.failures += aside.count());
+        self.store.count_expiry(|counts| counts.judged += listing.entries.len() as u64);
+        let now_ms = self.store.runtime().wall().0;
+        let versions = listing.entries.into_iter().filter_map(|entry| seen(entry, now_ms));
+        let mut dues: Vec<Due> =
+            versions.filter_map(|seen| self.succession.see(&self.rules, seen, now_ms)).collect();
+        self.after = listing.next;
+        if self.after.is_none() {
+            dues.extend(self.succession.end());
+            self.prefixes.pop_front();
+        }
+        Ok(dues)
+    }
+
+    async fn expire(&self, dues: &[Due], announce: &impl AsyncFn(&Deletion, Deleted)) {
+        let keys: Vec<&[Due]> = dues.chunk_by(|one, next| one.key == next.key).collect();
+        for keys in keys.chunks(KEYS_IN_FLIGHT) {
+            join_all(keys.iter().map(|dues| self.expire_of_key(dues, announce))).await;
+        }
+    }
+
+    /// In order, up to the first that has changed since it was judged. One that fails holds up no other.
+    async fn expire_of_key(&self, dues: &[Due], announce: &impl AsyncFn(&Deletion, Deleted)) {
+        for due in dues {
+            let version = (due.standing != Standing::Current).then_some(due.name);
+            let condition = Condition::Record(due.operation);
+            let deletion = Deletion { key: due.key.clone(), version, condition, may_govern: false };
+            let expiring = async {
+                self.store
+                    .delete_in(
+                        &self.ruled_bucket().await?,
+                        &deletion,
+                        Deleter::Lifecycle(due.standing),
+                    )
+                    .await
+            };
+            let outcome = expiring.await;
+            if outcome.as_ref().is_err_and(has_changed) {
+                break;
+            }
+            let Some(deleted) = self.noted(&due.key, outcome) else { continue };
+            self.store.count_expiry(|counts| counts.expired += 1);
+            announce(&deletion, deleted).await;
+        }
+    }
+
+    async fn take_to_tiers(&self, leaving: &[Leaving]) {
+        // Each version that is begun with leaves a receipt, so a tier that is down is found out before.
+        for Leaving { key, tier, .. } in leaving {
+            if self.checked.borrow_mut().insert(tier.clone()) {
+                self.noted(key, self.store.trip(tier, Trip::Check).await);
+            }
+        }
+        let take = async |leaving: &Leaving| {
+            let is_wanted = async || self.ruled_bucket().await.map(drop);
+            self.store.transition(&self.ruled_bucket().await?, leaving, is_wanted).await
+        };
+        let taking =
+            stream::iter(leaving).for_each_concurrent(TRANSITIONS_IN_FLIGHT, async |leaving| {
+                if self.outages.is_down(&leaving.tier) {
+                    return;
+                }
+                match take(leaving).await {
+                    Ok(_) => self.outages.note_success(&leaving.tier),
+                    Err(error) if self.outages.is_of_one_item(&self.store, &error).await => {
+                        self.set_aside(&leaving.key, &error);
+                    }
+                    failed => drop(self.noted(&leaving.key, failed)),
+                }
+            });
+        taking.await;
+    }
+
+    /// Those of the next page. Answers whether it was the last.
+    async fn abort_uploads(&mut self) -> Result<bool> {
+        let (bucket, prefix, after) =
+            (self.bucket.clone(), Bytes::new(), self.uploads_after.take());
+        let list = ListUploads { bucket, prefix, delimiter: None, after, limit: self.page };
+        let aside = SetAside::new(JOB);
+        let listing = self.store.list_uploads_for(list, Some(&aside)).await?;
+        self.store.count_expiry(|counts| counts.failures += aside.count());
+        let now_ms = self.store.runtime().wall().0;
+        for entry in listing.entries {
+            let ListedUpload::Upload(upload) = entry else { continue };
+            if !self.rules.is_upload_due(&upload.key, upload.begun_ms, now_ms) {
+                continue;
+            }
+            let aborting = async {
+                self.ruled_bucket().await?;
+                self.store.abort_upload(&self.bucket, &upload.key, &upload.id).await
+            };
+            if self.noted(&upload.key, Box::pin(aborting).await).is_some() {
+                self.store.count_expiry(|counts| counts.aborted += 1);
+            }
+        }
+        self.uploads_after = listing.next;
+        Ok(self.uploads_after.is_none())
+    }
+
+    /// The bucket as it is now, if these are still its rules.
+    async fn ruled_bucket(&self) -> Result<Bucket> {
+        let bucket = self.store.bucket(&self.bucket).await?;
+        // Lock and such rules refuse each other, unless they are set at the same moment.
+        let clash = bucket.lock.is_some() && self.rules.take_all_versions();
+        // Until then a version may be owed that does not say so.
+        let is_early = self.store.is_catching_up(&bucket).await?;
+        if bucket.rules == Some(self.edition) && !clash && !is_early {
+            Ok(bucket)
+        } else {
+            Err(Error::PreconditionFailed)
+        }
+    }
+
+    /// Counts a failure. That something has changed since it was judged is none.
+    fn noted<T>(&self, key: &Bytes, outcome: Result<T>) -> Option<T> {
+        match &outcome {
+            Ok(_) => {}
+            Err(error) if has_changed(error) => {}
+            Err(Error::Tier { tier, reason }) => {
+                if self.outages.note_down(tier) {
+                    let text = "tier transition failed; versions stay on the drives; run `mc ilm tier check`";
+                    tracing::warn!(bucket = self.bucket, tier, reason, "{text}");
+                    self.store.count_expiry(|counts| counts.failures += 1);
+                }
+            }
+            Err(error) => self.set_aside(key, error),
+        }
+        outcome.ok()
+    }
+
+    fn set_aside(&self, key: &Bytes, error: &Error) {
+        self.store.set_aside(JOB, (&self.bucket, key), error);
+        self.store.count_expiry(|counts| counts.failures += 1);
+    }
+}
+
+/// Whether the error only says that something has changed since it was judged.
+fn has_changed(error: &Error) -> bool {
+    use Error::{NoSuchBucket, NoSuchKey, NoSuchUpload, NoSuchVersion, PreconditionFailed};
+    matches!(error, PreconditionFailed | NoSuchKey | NoSuchVersion | NoSuchUpload | NoSuchBucket)
+}
+
+fn seen(entry: ListedVersion, now_ms: u64) -> Option<Seen> {
+    let ListedVersion::Version { object, name, is_latest, is_marker } = entry else { return None };
+    Some(Seen {
+        name,
+        operation: object.operation,
+        modified_ms: object.modified_ms,
+        size: (!is_marker).then_some(object.size),
+        tags: object.attributes().1,
+        is_current: is_latest,
+        is_protected: object.is_pending || check_removal(object.protection, false, now_ms).is_err(),
+        is_lost: object.is_lost,
+        is_on_tier: object.tier.is_some(),
+        key: object.key,
+    })
+}
+
+#[cfg(test)]
+mod tests;

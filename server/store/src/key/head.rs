@@ -1,0 +1,317 @@
+//! Reads a key's head and derives the state that a writer needs. This is the I/O shell around the
+//! protocol's pure state machines: it only carries their requests and replies.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::generation;
+use basalt_engine::record::Record;
+use basalt_engine::request::{Certificate, Digest, Reply, Request, SmallShard};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Epoch, Key, SetIndex, Slot};
+use basalt_net::lookup::{Found, Lookup};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::proposer::{Ended, Ground};
+use basalt_net::reader::{Head, Reading};
+use bytes::Bytes;
+
+use super::asking::{STEP_DEADLINE, Waiter};
+use crate::api::Condition;
+use crate::error::{Error, Result};
+use crate::pools::takeover::{Absence, Source};
+use crate::store::Store;
+
+/// Times that one read, listing or write begins anew because the map of its set changed.
+pub(crate) const MAPS_MAX: u32 = 16;
+
+/// A key's head as it was read.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyRead {
+    pub(crate) found: Found,
+    /// The drives that answered.
+    pub answered: DriveSet,
+    /// The payload, where it was asked for, travels with the record and came along.
+    pub copy: Option<Bytes>,
+    /// It was found on another set, from where nobody has taken the log over yet.
+    pub(crate) is_elsewhere: bool,
+    /// The map of the set on which it was read, where that is the key's own.
+    pub(crate) epoch: Option<Epoch>,
+    /// When the read ended, if it was one of its own.
+    pub(crate) at: Option<Moment>,
+}
+
+impl KeyRead {
+    /// A head that was read with others.
+    pub(crate) fn of_head(head: Head) -> Self {
+        // Under no generation that a write could go by.
+        Self::of_found(Found { head: Some(head), generation: 0, answered: DriveSet::EMPTY })
+    }
+
+    pub(super) fn of_found(found: Found) -> Self {
+        let answered = found.answered;
+        Self { found, answered, copy: None, is_elsewhere: false, epoch: None, at: None }
+    }
+
+    /// What was read of an absent key, with the head that its log had on another set.
+    pub(crate) fn with_head(self, head: Head) -> Self {
+        Self { found: Found { head: Some(head), ..self.found }, ..self }
+    }
+
+    pub(crate) fn head(&self) -> Option<&Head> {
+        self.found.head.as_ref()
+    }
+
+    pub(crate) fn found(&self) -> &Found {
+        &self.found
+    }
+
+    /// The record, unless the key is absent or deleted.
+    pub(crate) fn live(&self) -> Option<&Record> {
+        live(self.found.head.as_ref())
+    }
+
+    /// The head's slot; 0.0 if there is none.
+    pub(crate) fn slot(&self) -> Slot {
+        self.found.head.as_ref().map_or(Slot::default(), |(slot, _)| *slot)
+    }
+
+    /// Proof of the head's slot.
+    pub(crate) fn certificate(&self) -> Option<Certificate> {
+        self.found.head.as_ref().map(certificate_of)
+    }
+
+    /// The slot in which the log of `key` goes on.
+    pub(crate) fn next_slot(&self, key: &Key) -> Slot {
+        generation::next(key, self.head(), self.found.generation).slot
+    }
+
+    /// The condition that nobody has written since.
+    pub(crate) fn condition(&self) -> Condition {
+        match self.live() {
+            Some(record) => Condition::Matches(record.etag().to_string()),
+            None => Condition::Absent,
+        }
+    }
+}
+
+pub(crate) fn certificate_of((slot, record): &Head) -> Certificate {
+    Certificate { slot: *slot, operation: record.operation() }
+}
+
+pub(crate) fn live(head: Option<&Head>) -> Option<&Record> {
+    head.map(|(_, record)| record).filter(|record| record.kind().is_live())
+}
+
+impl Store {
+    /// Reads a key's head, deciding what may be pending. A log that is on its way here is taken over.
+    pub(crate) async fn read_key(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
+        let here = async || self.read_key_here(set, key).await;
+        match self.read_certainly(set, key, here).await? {
+            (read, None) => Ok(read),
+            (read, Some(source)) => Box::pin(self.take_over(&source, key, read)).await,
+        }
+    }
+
+    /// Reads a key until it is certain where its log is: here, or, if it is absent, perhaps at a source.
+    async fn read_certainly(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        here: impl AsyncFn() -> Result<KeyRead>,
+    ) -> Result<(KeyRead, Option<Source>)> {
+        loop {
+            let then = self.homes().known();
+            let read = here().await?;
+            match self.absence(set, key, &read, &then).await? {
+                Absence::Certain => return Ok((read, None)),
+                Absence::Elsewhere(source) => return Ok((read, Some(source))),
+                Absence::Unsure => {}
+            }
+        }
+    }
+
+    /// As [`Self::read_key`], of the log that this set has.
+    pub(crate) async fn read_key_here(&self, set: SetIndex, key: &Key) -> Result<KeyRead> {
+        self.look_up((set, key), Waiter::Client, |ground| Lookup::of_all(ground, key.clone())).await
+    }
+
+    /// As [`Self::read_key`], for who does not care which drives are there: R of them are asked first, and
+    /// with `copy` one of those for a payload that travels with its record, from `start` on.
+    /// A log that is on its way here is read where it still is.
+    pub(crate) async fn read_head(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        start: DriveIndex,
+        copy: bool,
+    ) -> Result<KeyRead> {
+        let here = async || self.read_head_here(set, key, start, copy).await;
+        match self.read_certainly(set, key, here).await? {
+            (read, None) => Ok(read),
+            (read, Some(source)) => Box::pin(self.look_elsewhere(&source, key, read, copy)).await,
+        }
+    }
+
+    /// As [`Self::read_head`], of the log that this set has.
+    pub(crate) async fn read_head_here(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        start: DriveIndex,
+        copy: bool,
+    ) -> Result<KeyRead> {
+        self.look_up((set, key), Waiter::Client, |ground| {
+            let (first, _) = self.drives_to_ask(set, start, ground.quorums.read);
+            let copies_from =
+                if copy { self.drive_with_copy(set, start, first) } else { DriveSet::EMPTY };
+            Lookup::of_head(ground, key.clone(), first, copies_from)
+        })
+        .await
+    }
+
+    async fn look_up(
+        &self,
+        (set, key): (SetIndex, &Key),
+        mut waiter: Waiter,
+        lookup: impl Fn(Ground) -> Lookup,
+    ) -> Result<KeyRead> {
+        // Drives that were asked for so long are not waited for once more.
+        let patience = self.runtime().now().plus(STEP_DEADLINE);
+        let (mut told, mut told_of) = (DriveSet::EMPTY, None);
+        for _ in 0..MAPS_MAX {
+            let ground = self.ground(set, key).await?;
+            let epoch = Some(ground.epoch);
+            if std::mem::replace(&mut told_of, epoch) != epoch {
+                told = DriveSet::EMPTY;
+            }
+            let mut lookup = lookup(ground);
+            let (outcome, _) = self.run(set, waiter, &mut lookup).await;
+            // A drive that gets a map a moment after the others is not worse than these.
+            self.note_useless(set, lookup.failed() - (lookup.behind() - told));
+            if let Some(certificate) = lookup.certificate() {
+                self.certify_in_background(set, lookup.key().clone(), certificate);
+            }
+            let falls_short = match &outcome {
+                Ok(_) => lookup.falls_short(),
+                Err(ended) => matches!(ended, Ended::Short(_)),
+            };
+            let untold = lookup.behind() - told;
+            if falls_short && !untold.is_empty() {
+                self.bring_map(set, untold).await;
+                told |= untold;
+                continue;
+            }
+            if falls_short && waiter != Waiter::Insistent && self.runtime().now() < patience {
+                waiter = Waiter::Insistent;
+                continue;
+            }
+            match outcome {
+                Ok(mut found) => {
+                    if let Some(requests) = lookup.abandonment() {
+                        drop(self.mailbox().send(set, requests));
+                    }
+                    let copy = copy_in(lookup.reading(), found.head.as_ref());
+                    found.answered = self.to_write_to(set, found.answered);
+                    let at = Some(self.runtime().now());
+                    return Ok(KeyRead { copy, epoch, at, ..KeyRead::of_found(found) });
+                }
+                Err(ended) => {
+                    let (key, answered) = (lookup.key(), lookup.reading().answered());
+                    tracing::debug!(
+                        set = set.0,
+                        ?key,
+                        ?answered,
+                        ?ended,
+                        "could not read the key's head"
+                    );
+                    self.take_newer_map(set, ended, "read").await?;
+                }
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// Gets over a change of the set's map; any other end is an error.
+    pub(crate) async fn take_newer_map(
+        &self,
+        set: SetIndex,
+        ended: Ended,
+        action: &'static str,
+    ) -> Result<()> {
+        match ended {
+            Ended::OtherMap(map) => self.learn_map(set, *map),
+            Ended::NewerMapAt(drive) => self.fetch_map(set, drive).await,
+            Ended::NewerEpoch => self.install(set, &self.map(set)).await.map(drop)?,
+            Ended::OtherGeneration => {}
+            ended => return Err(self.error_of(set, ended, action)),
+        }
+        Ok(())
+    }
+
+    /// The head and its slot.
+    pub(crate) async fn decide_head(
+        &self,
+        set: SetIndex,
+        key: &Key,
+    ) -> Result<Option<(Slot, Record)>> {
+        let lookup = |ground| Lookup::of_all(ground, key.clone());
+        Ok(self.look_up((set, key), Waiter::Upkeep, lookup).await?.found.head)
+    }
+
+    /// What each drive tells of a key, from all drives that answer.
+    pub(crate) async fn digests(&self, set: SetIndex, key: &Key) -> BTreeMap<DriveIndex, Digest> {
+        let drives = self.mailbox().drive_count(set) as u8;
+        let request = || Request::Digest { key: key.clone(), payload: false };
+        let requests = (0..drives).map(|drive| (DriveIndex(drive), request())).collect();
+        let mut replies = self.mailbox().send(set, requests);
+        let deadline = self.runtime().now().plus(STEP_DEADLINE);
+        let mut digests = BTreeMap::new();
+        while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
+            if let Reply::Digest(digest) = reply {
+                digests.insert(drive, digest);
+            }
+        }
+        digests
+    }
+
+    /// Learns the map that `drive` has installed. Should its node be away just now, that is worth a wait.
+    pub async fn fetch_map(&self, set: SetIndex, drive: DriveIndex) {
+        let mut replies = self.mailbox().insist(set, vec![(drive, Request::Status)]);
+        let deadline = self.runtime().now().plus(STEP_DEADLINE);
+        if let Some((_, Reply::Status(status))) = self.next_before(&mut replies, deadline).await {
+            self.learn_map(set, status.map);
+        }
+    }
+
+    pub(crate) fn certify_in_background(&self, set: SetIndex, key: Key, certificate: Certificate) {
+        let store = self.clone();
+        self.runtime().spawn(async move { store.certify(set, &key, certificate, false).await });
+    }
+
+    pub(crate) fn error_of(&self, set: SetIndex, ended: Ended, action: &'static str) -> Error {
+        match ended {
+            Ended::Short(by) => {
+                let short_by = u32::try_from(by).expect("at most sixteen");
+                Error::Unavailable { set, action, short_by }
+            }
+            Ended::PayloadOutOfReach => Error::Unreadable { set, short_by: 1 },
+            Ended::BucketClosing => Error::BucketClosing,
+            Ended::Full => Error::Full { set },
+            Ended::OtherGeneration => Error::Busy,
+            Ended::Unknown
+            | Ended::Nothing
+            | Ended::Passed(..)
+            | Ended::OtherMap(_)
+            | Ended::NewerMapAt(_)
+            | Ended::NewerEpoch => Error::unknown(set),
+        }
+    }
+}
+
+/// The head's payload, where a digest brought it along and it is sound.
+fn copy_in(reading: &Reading, head: Option<&Head>) -> Option<Bytes> {
+    let layout = head?.1.payloads().next()?;
+    let copies = reading.digests().values().filter_map(|digest| digest.copy.as_ref());
+    let sound = |copy: &&SmallShard| copy.is_copy_of(&layout);
+    copies.filter(|_| layout.is_co_staged()).find(sound).map(|copy| copy.bytes.clone())
+}

@@ -1,0 +1,67 @@
+//! The object layer: bucket and object operations on erasure sets, independent of HTTP.
+//!
+//! The code runs on one core and is generic over the runtime and the mailbox, so the simulator runs
+//! the production code.
+
+pub mod api;
+pub mod bucket;
+mod clear;
+mod delete;
+mod encryption;
+pub mod error;
+mod expiry;
+mod get;
+mod home;
+mod key;
+mod list;
+mod metadata;
+mod payload;
+pub mod placement;
+mod pools;
+mod purge;
+mod put;
+pub mod redundancy;
+pub mod repair;
+mod replication;
+pub mod rules;
+mod set_aside;
+pub mod store;
+mod tagging;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+mod tier;
+mod upgrade;
+mod upload;
+mod value;
+pub mod version;
+pub mod wrapping;
+
+pub use api::*;
+pub use bucket::encryption::DefaultEncryption;
+pub use bucket::exempt::Exempt;
+pub use bucket::lock::{Lock, Period};
+pub use bucket::rules::Edition;
+pub use encryption::envelope::{Encryption, Envelope};
+pub use encryption::{Asked as AskedEncryption, CustomerKey, Fault as EncryptionFault};
+pub use error::{Error, Result};
+pub use expiry::{ExpiryCounts, Pass, Step};
+pub use get::ObjectBody;
+pub use metadata::HOLD_OFF;
+pub use payload::read::WindowCounts;
+#[cfg(any(test, feature = "testing"))]
+pub use payload::stage::Whole;
+pub use payload::unnamed::Renewal;
+pub use pools::growth::Walked;
+pub use pools::payload_home::Followed;
+pub use purge::{Purge, Purged};
+pub use repair::lost::LOST_AFTER;
+pub use replication::{Amendment, Debt, Original, OwedRemoval, Owing, Subject, Sweep};
+pub use store::{ClassParity, Deployment, Place, Store};
+pub use tier::sweep::{Sweep as TierSweep, TierUsage};
+pub use tier::{Carrier, Trip};
+pub use upload::checksums::Hasher;
+pub use upload::multipart::{PART_BYTES_MIN, PART_NUMBER_MAX};
+pub use upload::pieces::PIECE_BYTES;
+pub use upload::upload_sweep::Swept;
+pub use value::{Value, Values};
+pub use version::VersionName;

@@ -1,0 +1,148 @@
+//! Checks that the shards of payloads are reachable, on any set, and asks drives to keep them.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::time::Duration;
+
+use basalt_engine::record::{Layout, Record};
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Key, PayloadId, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::quorum::shards_to_acknowledge_degraded;
+use futures_channel::oneshot;
+use futures_util::future::select;
+
+use crate::store::Store;
+
+/// How long drives may take to say what they hold.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// How long a writer waits for shards to be rebuilt.
+const MAKING_UP_MAX: Duration = Duration::from_secs(10);
+const MAKING_UP_ATTEMPTS: u32 = 5;
+const MAKING_UP_PAUSE: Duration = Duration::from_millis(200);
+
+/// How drives are asked for payloads.
+#[derive(Clone, Copy)]
+struct Question {
+    request: fn(Vec<PayloadId>) -> Request,
+    insists_at_once: bool,
+}
+
+const HOLDS: Question =
+    Question { request: |payloads| Request::Holds { payloads }, insists_at_once: false };
+/// Without the answers a read fails, and a drive that hangs would leave no time for a second try.
+const KEEP: Question =
+    Question { request: |payloads| Request::Keep { payloads }, insists_at_once: true };
+
+impl Store {
+    /// Whether k shards of each of the record's payloads are durable on drives that answer.
+    pub(crate) async fn is_within_reach(&self, record: &Record) -> bool {
+        self.are_within_reach(record.payloads()).await
+    }
+
+    /// As [`Self::is_within_reach`], of these payloads.
+    pub(crate) async fn are_within_reach(&self, payloads: impl Iterator<Item = Layout>) -> bool {
+        self.has_shards(payloads, HOLDS, shards_to_read).await
+    }
+
+    /// Whether as many shards of each payload are durable as an acknowledgement needs at least.
+    pub(crate) async fn may_be_acknowledged(&self, record: &Record) -> bool {
+        self.has_shards(record.payloads(), HOLDS, shards_to_acknowledge).await
+    }
+
+    /// Rebuilds what the drives that answer lack of a decided record, for a writer who cannot acknowledge it: a drive
+    /// that was left behind while staging stands in for one that has gone since. The writer counts them anew.
+    pub(crate) async fn make_up_shards(&self, set: SetIndex, key: &Key, record: &Record) {
+        let store = self.for_records();
+        let (key, record) = (key.clone(), record.clone());
+        let (rebuilding, rebuilt) = oneshot::channel::<()>();
+        self.runtime().spawn(async move {
+            let drives = store.digests(set, &key).await.into_keys().collect();
+            let payloads: Vec<Layout> = record.payloads().collect();
+            // Whoever else is writing the same shard, late or to settle it, may spoil an attempt.
+            for _ in 0..MAKING_UP_ATTEMPTS {
+                let completed = store.complete_shards(set, &key, &record, &payloads, &drives).await;
+                if completed.drives.len() == drives.len()
+                    || !completed.is_readable
+                    || completed.is_full
+                {
+                    break;
+                }
+                store.runtime().sleep(MAKING_UP_PAUSE).await;
+            }
+            drop(rebuilding);
+        });
+        select(rebuilt, pin!(self.runtime().sleep(MAKING_UP_MAX))).await;
+    }
+
+    /// Has drives keep payloads that somebody is about to read, whatever becomes of their object. Whether k shards
+    /// of each are there to be kept.
+    pub(crate) async fn keep(&self, payloads: impl Iterator<Item = Layout>) -> bool {
+        self.has_shards(payloads, KEEP, shards_to_read).await
+    }
+
+    /// As [`Self::keep`]. Whether as many shards are there as an acknowledgement needs at least.
+    pub(crate) async fn keep_to_acknowledge(&self, payloads: impl Iterator<Item = Layout>) -> bool {
+        self.has_shards(payloads, KEEP, shards_to_acknowledge).await
+    }
+
+    /// Whether of each payload as many shards are durable as `needed`, wherever it lies.
+    async fn has_shards(
+        &self,
+        payloads: impl Iterator<Item = Layout>,
+        question: Question,
+        needed: impl Fn(&Layout) -> usize,
+    ) -> bool {
+        let mut by_set: BTreeMap<u16, Vec<Layout>> = BTreeMap::new();
+        for layout in payloads {
+            by_set.entry(layout.set).or_default().push(layout);
+        }
+        for (set, layouts) in by_set {
+            if !self.has_shards_on(SetIndex(set), &layouts, question, &needed).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn has_shards_on(
+        &self,
+        set: SetIndex,
+        layouts: &[Layout],
+        question: Question,
+        needed: &impl Fn(&Layout) -> usize,
+    ) -> bool {
+        let payloads: Vec<PayloadId> = layouts.iter().map(|layout| layout.payload).collect();
+        let drives = self.mailbox().drive_count(set) as u8;
+        let mut open: DriveSet = (0..drives).map(DriveIndex).collect();
+        let mut shards = vec![0; layouts.len()];
+        for send in self.tries() {
+            let send = if question.insists_at_once { <dyn Mailbox>::insist } else { send };
+            let requests = open.iter().map(|drive| (drive, (question.request)(payloads.clone())));
+            let mut replies = send(self.mailbox(), set, requests.collect());
+            let deadline = self.runtime().now().plus(DEADLINE);
+            while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
+                let Reply::Holds(holds) = reply else { continue };
+                open.remove(drive);
+                for ((layout, holds), shards) in layouts.iter().zip(holds).zip(&mut shards) {
+                    *shards += usize::from(holds && layout.shard_of(drive.0).is_some());
+                }
+                let mut counted = layouts.iter().zip(&shards);
+                if counted.all(|(layout, shards)| *shards >= needed(layout)) {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+}
+
+fn shards_to_acknowledge(layout: &Layout) -> usize {
+    shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards)
+}
+
+fn shards_to_read(layout: &Layout) -> usize {
+    usize::from(layout.data_shards)
+}

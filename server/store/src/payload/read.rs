@@ -1,0 +1,355 @@
+//! Reads a payload: chooses the shards to request, and falls back to others when they fail.
+//!
+//! A payload is read in windows ([`Window`]), and the next is prefetched while the current one is
+//! sent. If all shards are intact, the drives' buffers become the body without a copy
+//! ([`Gathered`]). A shard that is missing, corrupt or on a slow drive is rebuilt from k others. A
+//! corrupt shard is also reported to its drive for healing.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use basalt_engine::record::Layout;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::subset::{DriveSet, ShardSet};
+use basalt_engine::units::{DriveIndex, Key, SetIndex};
+use basalt_net::lag::Lag;
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+
+use super::admission::{Admission, Permit};
+use super::gathered::{Gathered, Hindrance};
+use super::window::{Fault, Window};
+use crate::api::Span;
+use crate::error::{Error, Result};
+use crate::key::asking::{Asked, LAST_RESORT, STEP_DEADLINE};
+use crate::store::Store;
+
+/// Object bytes that a window aims at where memory is scarce. Elsewhere it is a run: one read of each drive, with the
+/// checksums.
+const NARROW_BYTES: u64 = 4 << 20;
+/// So much is verified before anything is given out: until then a failure can be answered with a status.
+const FIRST_BYTES: usize = 1 << 20;
+/// Each wait for a drive that is late is so many times as long as the one before.
+const LONGER: u32 = 4;
+/// After this long a window fails.
+const DEADLINE: Duration = Duration::from_secs(20);
+
+/// Counts the windows read, and those that needed reconstruction.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct WindowCounts {
+    pub read: u64,
+    /// A shard was missing or wrong.
+    pub rebuilt_missing: u64,
+    /// None was, as far as is known.
+    pub rebuilt_slow: u64,
+}
+
+impl std::ops::AddAssign for WindowCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.read += other.read;
+        self.rebuilt_missing += other.rebuilt_missing;
+        self.rebuilt_slow += other.rebuilt_slow;
+    }
+}
+
+/// Reads bytes `span` of one payload, in order.
+pub(crate) struct PayloadReader {
+    store: Store,
+    /// What is being read.
+    key: Key,
+    layout: Layout,
+    /// What is still to be asked for, in bytes of the payload.
+    ahead: Span,
+    /// The window that is given out, and the one after it.
+    current: Option<Box<Reading>>,
+    following: Option<Box<Reading>>,
+    /// Pieces of the current one that were verified ahead.
+    ready: VecDeque<Bytes>,
+    turn: Turn,
+    /// Shards that turned out missing or wrong: asked for last.
+    avoid: ShardSet,
+    /// Those whose drives were told that they are wrong.
+    reported: ShardSet,
+}
+
+/// Whether a reader is subject to admission, and whether it has started. A started read is not
+/// aborted for lack of memory.
+#[derive(Clone, Default)]
+pub(crate) struct Turn {
+    pub admission: Option<Admission>,
+    pub has_begun: bool,
+}
+
+impl Turn {
+    pub(crate) async fn wait(&self, bytes: u64, clock: &impl Clock) -> Result<Option<Permit>> {
+        let Some(admission) = &self.admission else { return Ok(None) };
+        match self.has_begun {
+            true => Ok(Some(admission.admit_at_last(bytes).await)),
+            false => admission.admit(bytes, clock).await.map(Some),
+        }
+    }
+
+    /// The room for `bytes` (none where none is needed), if it is there at once.
+    fn at_once(&self, bytes: u64) -> Option<Option<Permit>> {
+        match &self.admission {
+            Some(admission) => admission.try_admit(bytes).map(Some),
+            None => Some(None),
+        }
+    }
+}
+
+/// A window from its shard requests until it is returned.
+struct Reading {
+    gathered: Gathered,
+    asked: Asked,
+    /// Shards that will not come; and those of them whose drives may have them in a moment.
+    failed: ShardSet,
+    away: ShardSet,
+    _room: Option<Permit>,
+}
+
+impl PayloadReader {
+    pub(crate) fn new(store: Store, key: Key, layout: Layout, span: Span, turn: Turn) -> Self {
+        assert!(span.start <= span.end && span.end <= layout.bytes);
+        let (avoid, reported) = (ShardSet::EMPTY, ShardSet::EMPTY);
+        Self {
+            store,
+            key,
+            layout,
+            ahead: span,
+            current: None,
+            following: None,
+            ready: VecDeque::new(),
+            turn,
+            avoid,
+            reported,
+        }
+    }
+
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// The next bytes; `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>> {
+        if let Some(bytes) = self.ready.pop_front() {
+            return Ok(Some(bytes));
+        }
+        loop {
+            let mut reading = match self.current.take() {
+                Some(reading) => reading,
+                None => match self.next_window().await? {
+                    Some(reading) => reading,
+                    None => return Ok(None),
+                },
+            };
+            if let Some(bytes) = self.next_of(&mut reading).await? {
+                let mut verified = bytes.len();
+                while !self.turn.has_begun
+                    && verified < FIRST_BYTES
+                    && let Some(more) = self.next_of(&mut reading).await?
+                {
+                    verified += more.len();
+                    self.ready.push_back(more);
+                }
+                self.current = Some(reading);
+                self.turn.has_begun = true;
+                return Ok(Some(bytes));
+            }
+        }
+    }
+
+    async fn next_of(&mut self, reading: &mut Reading) -> Result<Option<Bytes>> {
+        let was_whole = reading.gathered.rebuilt.is_empty();
+        let bytes = loop {
+            match reading.gathered.next(&self.layout) {
+                Ok(bytes) => break bytes,
+                Err(Hindrance::Wrong(shard)) => self.give_up_shard(shard, Fault::Wrong),
+                Err(Hindrance::Short) => self.gather(reading).await?,
+            }
+        };
+        if was_whole && !reading.gathered.rebuilt.is_empty() {
+            let missing = self.avoid | self.shards_that(Lag::failing);
+            self.store.count_windows(|counts| {
+                match reading.gathered.rebuilt.is_disjoint(missing) {
+                    true => counts.rebuilt_slow += 1,
+                    false => counts.rebuilt_missing += 1,
+                }
+            });
+        }
+        Ok(bytes)
+    }
+
+    /// Asks for the window after it too, where there is room. Nothing is held while room is waited for.
+    async fn next_window(&mut self) -> Result<Option<Box<Reading>>> {
+        if self.following.is_none()
+            && let Some(window) = self.window_ahead()
+        {
+            let room = self.turn.wait(window.bytes(&self.layout), self.store.runtime()).await?;
+            self.following = Some(self.begin(window, room));
+        }
+        let next = self.following.take();
+        if let Some(window) = self.window_ahead()
+            && let Some(room) = self.turn.at_once(window.bytes(&self.layout))
+        {
+            self.following = Some(self.begin(window, room));
+        }
+        Ok(next)
+    }
+
+    fn window_ahead(&self) -> Option<Window> {
+        if self.ahead.start == self.ahead.end {
+            return None;
+        }
+        let run = Window::first(&self.layout, self.ahead, u64::MAX);
+        let has_plenty = |admission: &Admission| admission.has_plenty(run.bytes(&self.layout));
+        Some(match self.turn.admission.as_ref().is_some_and(has_plenty) {
+            true => run,
+            false => Window::first(&self.layout, self.ahead, NARROW_BYTES),
+        })
+    }
+
+    fn begin(&mut self, window: Window, _room: Option<Permit>) -> Box<Reading> {
+        self.ahead.start = window.span.end;
+        self.store.count_windows(|counts| counts.read += 1);
+        let gathered = Gathered::new(&self.layout, window);
+        let asked = self.ask(window, self.first_choice(gathered.wanted));
+        Box::new(Reading { gathered, asked, failed: ShardSet::EMPTY, away: ShardSet::EMPTY, _room })
+    }
+
+    /// The shards to ask for where `wanted` are: others, where one of these is in doubt and k others are not.
+    fn first_choice(&self, wanted: ShardSet) -> ShardSet {
+        let doubtful = self.avoid | self.shards_that(Lag::lagging);
+        if wanted.is_disjoint(doubtful) {
+            return wanted;
+        }
+        let others = self.likeliest(self.every(), usize::from(self.layout.data_shards));
+        if !others.is_disjoint(doubtful) && wanted.is_disjoint(self.avoid) {
+            return wanted;
+        }
+        let now = self.store.runtime().now();
+        others | ((wanted - self.avoid) & self.shards_that(|lag| lag.to_try(now)))
+    }
+
+    /// `count` of the shards `among`, those first that are likely to come.
+    fn likeliest(&self, among: ShardSet, count: usize) -> ShardSet {
+        let (sound, lagging) = (among - self.avoid, self.shards_that(Lag::lagging));
+        let classes = [sound - lagging, sound & lagging, among & self.avoid];
+        classes.into_iter().flat_map(ShardSet::iter).take(count).collect()
+    }
+
+    fn every(&self) -> ShardSet {
+        ShardSet::all(self.layout.shards())
+    }
+
+    fn shards_that(&self, are: impl FnOnce(&Lag) -> DriveSet) -> ShardSet {
+        self.layout.shards_on(self.store.lag(self.set(), are))
+    }
+
+    fn set(&self) -> SetIndex {
+        SetIndex(self.layout.set)
+    }
+
+    fn ask(&self, window: Window, shards: ShardSet) -> Asked {
+        self.store.ask(self.set(), self.requests(window, shards))
+    }
+
+    fn requests(&self, window: Window, shards: ShardSet) -> Vec<(DriveIndex, Request)> {
+        shards
+            .iter()
+            .map(|shard| (self.layout.drive_of(shard), window.request(&self.layout)))
+            .collect()
+    }
+
+    /// Waits until the wanted shards are there, or k of any.
+    async fn gather(&mut self, reading: &mut Reading) -> Result<()> {
+        let Gathered { window, wanted, .. } = reading.gathered;
+        let needed = usize::from(self.layout.data_shards);
+        let began = self.store.runtime().now();
+        let ends = began.plus(DEADLINE);
+        let (mut since, mut patience) = (began, self.store.late_after(&reading.asked));
+        // Those that are not counted on any more, whatever is known of their drives.
+        let mut overdue = ShardSet::EMPTY;
+        let mut insists = false;
+        loop {
+            while let Some((drive, reply)) = reading.asked.at_hand() {
+                self.take(reading, drive, reply);
+            }
+            let usable = reading.gathered.usable();
+            if wanted.is_subset(usable) || usable.len() >= needed {
+                return Ok(());
+            }
+            let short_by = (needed - usable.len()) as u32;
+            let unreadable = Error::Unreadable { set: self.set(), short_by };
+            let coming = self.layout.shards_on(reading.asked.open);
+            let expected = usable | (coming - overdue - self.shards_that(Lag::lagging));
+            let others = self.every() - reading.gathered.came() - reading.failed - coming;
+            // Of the wanted shards alone fewer than k may have been asked for.
+            if !wanted.is_subset(expected) && expected.len() < needed && !others.is_empty() {
+                reading
+                    .asked
+                    .add(self.ask(window, self.likeliest(others, needed - expected.len())));
+                since = self.store.runtime().now();
+                continue;
+            }
+            if coming.is_empty() {
+                if reading.away.is_empty() || std::mem::replace(&mut insists, true) {
+                    return Err(unreadable);
+                }
+                // Without the drives that could not be reached it fails: they may be back in a moment.
+                let away = std::mem::replace(&mut reading.away, ShardSet::EMPTY);
+                reading.asked = self.store.insist(self.set(), self.requests(window, away));
+                continue;
+            }
+            let until = since.plus(patience.min(LAST_RESORT)).min(ends);
+            let answer = self.store.next_answer(&mut reading.asked, until).await;
+            let now = self.store.runtime().now();
+            match answer {
+                Some((drive, reply)) => self.take(reading, drive, reply),
+                None if now >= ends => return Err(unreadable),
+                // Nobody is left who may answer.
+                None if now < until => {
+                    coming.iter().for_each(|shard| self.fail(reading, shard, Fault::Missing));
+                    reading.asked.open = DriveSet::EMPTY;
+                }
+                None => {
+                    self.store.note_waited(&reading.asked, since);
+                    let late_after = self.store.late_after(&reading.asked);
+                    // One read may be stuck while its drive answers all others.
+                    if now.since(began)
+                        >= (late_after * LONGER * LONGER).clamp(LAST_RESORT, STEP_DEADLINE)
+                    {
+                        overdue |= coming;
+                    }
+                    (since, patience) = (now, late_after.max(patience.saturating_mul(LONGER)));
+                }
+            }
+        }
+    }
+
+    fn take(&mut self, reading: &mut Reading, drive: DriveIndex, reply: Reply) {
+        let Some(shard) = self.layout.shard_of(drive.0) else { return };
+        match reading.gathered.window.take(&self.layout, shard, reply) {
+            Ok(came) => reading.gathered.add(shard, came),
+            Err(fault) => self.fail(reading, shard, fault),
+        }
+    }
+
+    fn fail(&mut self, reading: &mut Reading, shard: usize, fault: Fault) {
+        reading.failed.insert(shard);
+        if fault == Fault::Missing {
+            reading.away.insert(shard);
+        }
+        self.give_up_shard(shard, fault);
+    }
+
+    fn give_up_shard(&mut self, shard: usize, fault: Fault) {
+        self.avoid.insert(shard);
+        if fault == Fault::Wrong && !self.reported.contains(shard) {
+            self.reported.insert(shard);
+            let drive = self.layout.drive_of(shard);
+            self.store.report_wrong_shard(&self.key, self.set(), drive, self.layout.payload);
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! Rebuilds a payload's missing shards in one pass, run by run in bounded memory, from any k shards
+//! that are intact in each range. Intact ranges of the shards being replaced count too, so shards
+//! that are corrupt in different places can heal each other.
+
+use std::time::Duration;
+
+use basalt_engine::buffer::Buffer;
+use basalt_engine::checksum::{self, RUN_BLOCKS};
+use basalt_engine::record::{Layout, Record};
+use basalt_engine::request::{Reply, Request, SmallShard};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::subset::{DriveSet, ShardSet};
+use basalt_engine::units::{BLOCK_BYTES, BlockCount, DriveIndex, Key, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+
+use super::layout::checksum_shard;
+use super::window::{Fault, Window, rebuild};
+use crate::error::{Error, Result};
+use crate::store::Store;
+
+/// How long the drives may take for one step.
+const STEP_DEADLINE: Duration = Duration::from_secs(20);
+/// When more drives are read than need be, because some of those are late.
+const OTHERS_AFTER: Duration = Duration::from_secs(1);
+
+/// Makes shards of `layout` durable on the drives that lack them. Answers what became of each.
+pub(crate) async fn rebuild_shards(
+    store: &Store,
+    key: &Key,
+    record: &Record,
+    layout: &Layout,
+    lacking: &[(DriveIndex, usize)],
+) -> Vec<(DriveIndex, Result<()>)> {
+    let wanted = lacking.iter().map(|&(drive, shard)| Wanted { drive, shard, failed: None });
+    let (wanted, lame) = (wanted.collect(), ShardSet::EMPTY);
+    let mut rebuild = Rebuild { store, key, layout, wanted, lame };
+    match layout.is_small() {
+        true => rebuild.whole(record).await,
+        false => rebuild.run_by_run(record).await,
+    }
+    rebuild.outcomes()
+}
+
+/// Writes one run of the open, unsealed shards on `lacking`, read from `sources` if they answer. Answers what became of each.
+pub(super) async fn rebuild_run(
+    store: &Store,
+    key: &Key,
+    layout: &Layout,
+    run: u64,
+    sources: DriveSet,
+    lacking: DriveSet,
+) -> Vec<(DriveIndex, Result<()>)> {
+    // Every write in flight may be at this after a restart, so its memory counts.
+    let shards = usize::from(layout.data_shards) + 2 * lacking.len();
+    let bytes = (Window::run(layout, run).shard_bytes() * shards) as u64;
+    let _room = match store.reading().admit(bytes, store.runtime()).await {
+        Ok(room) => room,
+        Err(error) => return lacking.iter().map(|drive| (drive, Err(error.clone()))).collect(),
+    };
+    let shard_on = |drive: DriveIndex| layout.shard_of(drive.0).expect("the layout names it");
+    let wanted = lacking.iter().map(|drive| Wanted { drive, shard: shard_on(drive), failed: None });
+    let lame = (layout.drives() - sources).iter().map(shard_on).collect();
+    let mut rebuild = Rebuild { store, key, layout, wanted: wanted.collect(), lame };
+    rebuild.one_run(run).await;
+    rebuild.outcomes()
+}
+
+struct Rebuild<'a> {
+    store: &'a Store,
+    key: &'a Key,
+    layout: &'a Layout,
+    wanted: Vec<Wanted>,
+    /// Shards that were late or not there before: they are read last.
+    lame: ShardSet,
+}
+
+/// A shard and the drive that is to get it.
+struct Wanted {
+    drive: DriveIndex,
+    shard: usize,
+    /// Why it will not.
+    failed: Option<Error>,
+}
+
+impl Rebuild<'_> {
+    fn outcomes(self) -> Vec<(DriveIndex, Result<()>)> {
+        let became = |Wanted { drive, failed, .. }| (drive, failed.map_or(Ok(()), Err));
+        self.wanted.into_iter().map(became).collect()
+    }
+
+    async fn whole(&mut self, record: &Record) {
+        let layout = self.layout;
+        let shards = self.read(Window::whole_shard(layout)).await;
+        self.have_done(|shard| {
+            let bytes = shards[shard].clone().expect("it was read for this");
+            let checksum =
+                checksum::small_shard(layout.payload, checksum_shard(layout, shard), &bytes);
+            Request::StageSmall {
+                payload: layout.payload,
+                key: self.key.clone(),
+                operation: record.operation(),
+                shard: SmallShard { checksum, bytes },
+            }
+        })
+        .await;
+    }
+
+    async fn run_by_run(&mut self, record: &Record) {
+        let (layout, payload) = (self.layout, self.layout.payload);
+        let length_blocks = layout.shard_blocks().0;
+        let (key, operation) = (self.key, record.operation());
+        self.have_done(|_| Request::StageOpen {
+            payload,
+            key: key.clone(),
+            operation,
+            length_blocks,
+        })
+        .await;
+        for run in 0..length_blocks.div_ceil(RUN_BLOCKS) {
+            if self.open().next().is_none() {
+                return;
+            }
+            self.one_run(run).await;
+        }
+        self.have_done(|_| Request::StageSeal { payload }).await;
+    }
+
+    async fn one_run(&mut self, run: u64) {
+        let (layout, payload) = (self.layout, self.layout.payload);
+        let shards = self.read(Window::run(layout, run)).await;
+        self.have_done(|shard| {
+            let bytes = shards[shard].as_ref().expect("it was read for this");
+            let blocks = BlockCount(1 + BlockCount::covering(bytes.len() as u64).0);
+            let mut buffer = Buffer::zeroed(blocks);
+            buffer[BLOCK_BYTES..BLOCK_BYTES + bytes.len()].copy_from_slice(bytes);
+            checksum::seal_run(&mut buffer, payload, checksum_shard(layout, shard), run);
+            Request::StageWrite { payload, run, buffer: buffer.into() }
+        })
+        .await;
+    }
+
+    /// The bytes in the window of every shard that is still wanted, by shard. Those of which they cannot be had
+    /// are given up.
+    async fn read(&mut self, window: Window) -> Vec<Option<Bytes>> {
+        let mut shards = vec![None; self.layout.shards()];
+        let (sound, unanswered) = self.read_sound(window, &mut shards).await;
+        let lacking = self.open().map(|wanted| wanted.shard);
+        let lacking: ShardSet = lacking.filter(|shard| shards[*shard].is_none()).collect();
+        let needed = usize::from(self.layout.data_shards);
+        if sound >= needed {
+            let rebuilt = rebuild(self.layout, &shards, lacking, window.shard_bytes());
+            for (shard, bytes) in rebuilt {
+                // A small shard stays in its drive's memory for a while, and is to keep no buffer of a core.
+                let is_kept = self.layout.is_small();
+                shards[shard] = Some(if is_kept { Bytes::copy_from_slice(&bytes) } else { bytes });
+            }
+            return shards;
+        }
+        // Who does not answer may have what is needed: it is not lost.
+        let set = SetIndex(self.layout.set);
+        let short_by = u32::try_from(needed - sound).expect("at most sixteen");
+        let error = match unanswered.is_empty() {
+            true => Error::Unreadable { set, short_by },
+            false => Error::unknown(set),
+        };
+        for wanted in self.wanted.iter_mut().filter(|wanted| lacking.contains(wanted.shard)) {
+            wanted.failed.get_or_insert_with(|| error.clone());
+        }
+        shards
+    }
+
+    /// Reads shards until k are there. Answers how many came that are sound, and the shards of which nothing was
+    /// heard.
+    async fn read_sound(
+        &mut self,
+        window: Window,
+        shards: &mut [Option<Bytes>],
+    ) -> (usize, ShardSet) {
+        let set = SetIndex(self.layout.set);
+        let (layout, store) = (self.layout, self.store);
+        let clock = store.runtime();
+        let send = |sources: Vec<usize>| {
+            let request = |shard: usize| (layout.drive_of(shard), window.request(layout));
+            store.mailbox().send(set, sources.into_iter().map(request).collect())
+        };
+        let (first, others) = self.sources();
+        let mut unanswered: ShardSet = first.iter().copied().collect();
+        let (mut replies, mut others) = (send(first), Some(others));
+        let mut deadline = clock.now().plus(OTHERS_AFTER);
+        let mut sound = 0;
+        while sound < usize::from(layout.data_shards) {
+            let Some((drive, reply)) = store.next_before(&mut replies, deadline).await else {
+                let Some(others) = others.take() else { break };
+                self.lame |= unanswered;
+                unanswered |= others.iter().copied().collect();
+                replies = replies.and(send(others));
+                deadline = clock.now().plus(STEP_DEADLINE);
+                continue;
+            };
+            let Some(shard) = layout.shard_of(drive.0) else { continue };
+            unanswered.remove(shard);
+            match window.verify(layout, shard, reply) {
+                Ok(bytes) => {
+                    shards[shard] = Some(bytes);
+                    sound += 1;
+                }
+                Err(Fault::Wrong) if !self.is_wanted(shard) => {
+                    store.report_wrong_shard(self.key, set, drive, layout.payload);
+                }
+                Err(Fault::Missing) => self.lame.insert(shard),
+                Err(Fault::Wrong) => {}
+            }
+        }
+        (sound, unanswered)
+    }
+
+    /// The shards to read first, k of those that nobody wants, and all others.
+    fn sources(&self) -> (Vec<usize>, Vec<usize>) {
+        let set = SetIndex(self.layout.set);
+        let resting = self.store.resting(set);
+        let preference = |shard: &usize| {
+            let drive = self.layout.drive_of(*shard);
+            let is_away = self.store.mailbox().away(set, drive).is_some();
+            let is_lame = self.lame.contains(*shard) || resting.contains(drive);
+            (self.is_wanted(*shard), is_lame, is_away)
+        };
+        let mut first: Vec<usize> = (0..self.layout.shards()).collect();
+        first.sort_by_key(preference);
+        let others = first.split_off(usize::from(self.layout.data_shards));
+        (first, others)
+    }
+
+    fn is_wanted(&self, shard: usize) -> bool {
+        self.wanted.iter().any(|wanted| wanted.shard == shard)
+    }
+
+    fn open(&self) -> impl Iterator<Item = &Wanted> {
+        self.wanted.iter().filter(|wanted| wanted.failed.is_none())
+    }
+
+    /// One step on the drives that are still to get their shards. Those that do not say that it is done are given
+    /// up.
+    async fn have_done(&mut self, request: impl Fn(usize) -> Request) {
+        let set = SetIndex(self.layout.set);
+        let requests: Vec<_> =
+            self.open().map(|wanted| (wanted.drive, request(wanted.shard))).collect();
+        let asked: DriveSet = requests.iter().map(|(drive, _)| *drive).collect();
+        let mut replies = self.store.mailbox().send(set, requests);
+        let deadline = self.store.runtime().now().plus(STEP_DEADLINE);
+        let (mut done, mut full) = (DriveSet::EMPTY, DriveSet::EMPTY);
+        while let Some((drive, reply)) = self.store.next_before(&mut replies, deadline).await {
+            match reply {
+                Reply::Done => done.insert(drive),
+                Reply::Failed(basalt_engine::Error::Full { .. }) => full.insert(drive),
+                _ => {}
+            }
+        }
+        for Wanted { drive, failed, .. } in &mut self.wanted {
+            if (asked - done).contains(*drive) {
+                *failed = Some(match full.contains(*drive) {
+                    true => Error::Full { set },
+                    false => {
+                        Error::Unavailable { set, action: "store a rebuilt shard", short_by: 1 }
+                    }
+                });
+            }
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Read windows: the same range of every shard within one run. Maps object bytes to shard offsets
+//! and validates the drives' replies.
+
+use std::ops::Range;
+
+use basalt_engine::buffer::Buffer;
+use basalt_engine::checksum::{self, RUN_BLOCKS};
+use basalt_engine::codec;
+use basalt_engine::record::Layout;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::subset::ShardSet;
+use basalt_engine::units::{BLOCK_BYTES, BlockCount};
+use bytes::Bytes;
+
+use super::layout::checksum_shard;
+use crate::api::Span;
+
+/// The bytes `span` of the payload and their offsets in every shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Window {
+    pub(super) span: Span,
+    /// Bytes of each shard, whole blocks but for the shard's end: a range within one run.
+    shard: Span,
+}
+
+/// Payload bytes that are contiguous in one shard.
+pub(super) struct Piece {
+    pub shard: usize,
+    /// What the window has of its stripe, in bytes of each shard.
+    pub stripe: Span,
+    /// Counted from there.
+    pub within: Range<usize>,
+}
+
+/// A window of one shard as its drive gave it.
+pub(super) struct Unverified {
+    /// Where it begins in the shard.
+    start: u64,
+    bytes: Bytes,
+    /// One for each block; `None` for a shard that rides in journals, which was verified whole.
+    checksums: Option<Box<[u64]>>,
+    /// What the blocks came to when they arrived from another node.
+    crcs: Option<Box<[u64]>>,
+}
+
+impl Unverified {
+    /// The bytes `span` of the shard, which begin with a block, if they are right.
+    pub(super) fn verified(&self, layout: &Layout, shard: usize, span: Span) -> Option<Bytes> {
+        let (start, end) = ((span.start - self.start) as usize, (span.end - self.start) as usize);
+        if let Some(checksums) = &self.checksums {
+            let checksums = &checksums[start / BLOCK_BYTES..end.div_ceil(BLOCK_BYTES)];
+            let blocks = &self.bytes[start..end.next_multiple_of(BLOCK_BYTES)];
+            let (shard, first) = (checksum_shard(layout, shard), span.start / BLOCK_BYTES as u64);
+            let verdict = match &self.crcs {
+                Some(crcs) => {
+                    let crcs = crcs.iter().skip(start / BLOCK_BYTES).copied();
+                    checksum::verify_crcs(layout.payload, shard, first, crcs, checksums)
+                }
+                None => checksum::verify_blocks(layout.payload, shard, first, blocks, checksums),
+            };
+            verdict.ok()?;
+        }
+        Some(self.bytes.slice(start..end))
+    }
+}
+
+/// What is wrong with a shard's answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Fault {
+    /// The drive does not have it, or not now.
+    Missing,
+    /// The bytes are not those that were written.
+    Wrong,
+}
+
+impl Window {
+    /// All of a shard that rides in journals.
+    pub(crate) fn whole_shard(layout: &Layout) -> Self {
+        assert!(layout.is_small());
+        let span = Span { start: 0, end: layout.bytes };
+        Self { span, shard: Span { start: 0, end: layout.shard_bytes() } }
+    }
+
+    /// One run of every shard.
+    pub(crate) fn run(layout: &Layout, run: u64) -> Self {
+        let run_bytes = RUN_BLOCKS * BLOCK_BYTES as u64;
+        let shard =
+            Span { start: run * run_bytes, end: layout.shard_bytes().min((run + 1) * run_bytes) };
+        let stripe = layout.stripe_bytes();
+        let stripes = run_bytes / u64::from(layout.unit_bytes);
+        let end = ((run + 1) * stripes * stripe).min(layout.bytes);
+        Self { span: Span { start: run * stripes * stripe, end }, shard }
+    }
+
+    /// Bytes of each shard in the window.
+    pub(crate) fn shard_bytes(&self) -> usize {
+        usize::try_from(self.shard.end - self.shard.start).expect("a window fits memory")
+    }
+
+    /// Of memory that it takes.
+    pub(super) fn bytes(&self, layout: &Layout) -> u64 {
+        (self.data_shards(layout).len() * self.shard_bytes()) as u64
+    }
+
+    /// The first window of `ahead`, of at most about `aim_bytes` of them.
+    pub(super) fn first(layout: &Layout, ahead: Span, aim_bytes: u64) -> Self {
+        if layout.is_small() {
+            return Self { span: ahead, ..Self::whole_shard(layout) };
+        }
+        let unit = u64::from(layout.unit_bytes);
+        let stripe = layout.stripe_bytes();
+        let run_stripes = RUN_BLOCKS * BLOCK_BYTES as u64 / unit;
+        let first = ahead.start / stripe;
+        let last = (ahead.end - 1) / stripe;
+        let aim = (aim_bytes / stripe).max(1);
+        let run_end = (first / run_stripes + 1) * run_stripes;
+        let end = (first + aim).min(run_end).min(last + 1);
+        let span = Span { start: ahead.start, end: ahead.end.min(end * stripe) };
+        if end == first + 1 {
+            return Self { span, shard: Self::within_stripe(layout, first, span) };
+        }
+        let shard = Span { start: first * unit, end: (end * unit).min(layout.shard_bytes()) };
+        Self { span, shard }
+    }
+
+    /// For a span within one stripe: the blocks of the shards that hold it, and no others.
+    fn within_stripe(layout: &Layout, stripe: u64, span: Span) -> Span {
+        let base = stripe * layout.stripe_bytes();
+        let piece = layout.piece_bytes_of((layout.bytes - base).min(layout.stripe_bytes()));
+        let (start, end) = (span.start - base, span.end - base);
+        let shard_base = stripe * u64::from(layout.unit_bytes);
+        let whole = start / piece != (end - 1) / piece;
+        let (from, to) = if whole { (0, piece) } else { (start % piece, (end - 1) % piece + 1) };
+        let block = BLOCK_BYTES as u64;
+        let from = from / block * block;
+        let to = to.next_multiple_of(block).min(piece);
+        Span { start: shard_base + from, end: shard_base + to }
+    }
+
+    /// The data shards that hold bytes of the span.
+    pub(super) fn data_shards(&self, layout: &Layout) -> ShardSet {
+        let mut at = self.span.start;
+        let shards = std::iter::from_fn(|| {
+            let piece = self.piece_at(layout, at)?;
+            at += piece.within.len() as u64;
+            Some(piece.shard)
+        });
+        shards.take(usize::from(layout.data_shards)).collect()
+    }
+
+    pub(crate) fn request(&self, layout: &Layout) -> Request {
+        if layout.is_small() {
+            return Request::ReadSmall { payload: layout.payload };
+        }
+        let block = BLOCK_BYTES as u64;
+        assert_eq!(self.shard.start % block, 0, "windows begin with a block");
+        let first_block = self.shard.start / block;
+        let blocks = self.shard.end.div_ceil(block) - first_block;
+        Request::ReadRun { payload: layout.payload, first_block, blocks }
+    }
+
+    /// The window's bytes of shard `shard`, if the reply has them and they are right.
+    pub(crate) fn verify(
+        &self,
+        layout: &Layout,
+        shard: usize,
+        reply: Reply,
+    ) -> Result<Bytes, Fault> {
+        self.take(layout, shard, reply)?.verified(layout, shard, self.shard).ok_or(Fault::Wrong)
+    }
+
+    /// As [`Self::verify`], without a look at any block.
+    pub(super) fn take(
+        &self,
+        layout: &Layout,
+        shard: usize,
+        reply: Reply,
+    ) -> Result<Unverified, Fault> {
+        let start = self.shard.start;
+        match reply {
+            Reply::Small(small) => {
+                let number = checksum_shard(layout, shard);
+                let is_right = layout.is_small()
+                    && small.bytes.len() as u64 == layout.shard_bytes()
+                    && checksum::small_shard(layout.payload, number, &small.bytes)
+                        == small.checksum;
+                is_right
+                    .then_some(Unverified {
+                        start,
+                        bytes: small.bytes,
+                        checksums: None,
+                        crcs: None,
+                    })
+                    .ok_or(Fault::Wrong)
+            }
+            Reply::Run(read) => {
+                let from = usize::try_from(read.data_start_blocks).expect("fits") * BLOCK_BYTES;
+                let blocks = self.shard_bytes().div_ceil(BLOCK_BYTES);
+                if read.checksums.len() != blocks || read.buffer.len() < from + blocks * BLOCK_BYTES
+                {
+                    return Err(Fault::Wrong);
+                }
+                let bytes = Bytes::from_owner(read.buffer).slice(from..);
+                Ok(Unverified { start, bytes, checksums: Some(read.checksums), crcs: read.crcs })
+            }
+            Reply::Failed(basalt_engine::Error::Io { .. })
+            | Reply::Failed(basalt_engine::Error::Corrupt { .. }) => Err(Fault::Wrong),
+            _ => Err(Fault::Missing),
+        }
+    }
+
+    /// The piece that begins with byte `at` of the payload; `None` at the window's end.
+    pub(super) fn piece_at(&self, layout: &Layout, at: u64) -> Option<Piece> {
+        if at == self.span.end {
+            return None;
+        }
+        let stripe_bytes = layout.stripe_bytes();
+        let (number, offset) = (at / stripe_bytes, at % stripe_bytes);
+        let piece = layout.piece_bytes_of((layout.bytes - (at - offset)).min(stripe_bytes));
+        let base = number * u64::from(layout.unit_bytes);
+        let stripe =
+            Span { start: base.max(self.shard.start), end: (base + piece).min(self.shard.end) };
+        let start = (base + offset % piece - stripe.start) as usize;
+        let length = (piece - offset % piece).min(self.span.end - at) as usize;
+        Some(Piece { shard: (offset / piece) as usize, stripe, within: start..start + length })
+    }
+}
+
+/// The shards `missing`, `length` bytes long, from at least k of the others.
+pub(crate) fn rebuild(
+    layout: &Layout,
+    shards: &[Option<Bytes>],
+    missing: ShardSet,
+    length: usize,
+) -> Vec<(usize, Bytes)> {
+    let present: Vec<Option<&[u8]>> = shards.iter().map(Option::as_deref).collect();
+    let blocks = BlockCount::covering(length as u64);
+    let mut rebuilt: Vec<(usize, Buffer)> =
+        missing.iter().map(|shard| (shard, Buffer::unwritten(blocks))).collect();
+    let mut places: Vec<(usize, &mut [u8])> =
+        rebuilt.iter_mut().map(|(shard, bytes)| (*shard, &mut bytes[..length])).collect();
+    codec::codec_for(layout.codec)
+        .expect("layouts name known codecs")
+        .rebuild(usize::from(layout.data_shards), &present, &mut places)
+        .expect("the caller has k shards");
+    rebuilt
+        .into_iter()
+        .map(|(shard, bytes)| (shard, Bytes::from_owner(bytes).slice(..length)))
+        .collect()
+}

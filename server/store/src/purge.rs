@@ -1,0 +1,299 @@
+//! Purges deleted keys from one erasure set. Each round notes the keys that are purgeable on all
+//! drives, advances the generation, and has drives drop the keys noted two generation changes ago.
+//! See `docs/internals/protocol.md`, "Purge", for the safety argument.
+//!
+//! Invariant: a key is purged only if it was purgeable on every drive under an expired generation,
+//! and is still purgeable in the same slot under the current one. Notes are kept in memory, and
+//! losing them only restarts the process. Several purges may run concurrently.
+
+mod buckets;
+mod kept;
+mod spent;
+mod turn;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use basalt_engine::generation::{has_expired, is_turning};
+use basalt_engine::request::{Refusal, Reply, Request};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Epoch, Incarnation, Key, Keyspace, SetIndex};
+use basalt_net::mailbox::Mailbox;
+
+use crate::error::{Error, Result};
+use crate::key::head::MAPS_MAX;
+use crate::store::Store;
+use spent::Spent;
+
+const SPACES: [Keyspace; 5] =
+    [Keyspace::System, Keyspace::Objects, Keyspace::Uploads, Keyspace::Parts, Keyspace::Versions];
+/// One round notes a key of each keyspace for so many bytes of payload that its core may be writing. Notes have eight bytes
+/// and are kept for two rounds, so that all of them take less memory than that payload.
+const BYTES_FOR_NOTE: u64 = 128;
+const NOTED_MAX: u64 = 1 << 20;
+/// Keys of a keyspace that one round looks at only to find that they stay.
+const KEPT_MAX: usize = 1 << 16;
+/// Keys that are looked up at the same time.
+const IN_FLIGHT: usize = 32;
+
+/// What the purge of a set remembers from round to round.
+pub struct Purge {
+    store: Store,
+    set: SetIndex,
+    /// So that nobody can choose names whose hashes are the same.
+    salt: u128,
+    /// Keys of a keyspace that one round notes.
+    notes_max: usize,
+    /// Behind which the next round goes on, in each keyspace.
+    after: [Key; SPACES.len()],
+    noted: Vec<Noted>,
+    /// Buckets that were seen to be deleted, and under which generation.
+    buckets: Vec<(Incarnation, u32)>,
+    buckets_after: Option<Incarnation>,
+}
+
+/// The keys of a range that were purgeable on all drives.
+struct Noted {
+    generation: u32,
+    after: Key,
+    last: Key,
+    /// Of each key with its slot, ascending.
+    hashes: Vec<u64>,
+}
+
+/// The result of a purge round.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Purged {
+    pub keys: usize,
+    /// More may be spent than this round has looked at.
+    pub has_more: bool,
+}
+
+/// What stands before all keys of the incarnation in a keyspace: no key has an empty name.
+fn start_of(space: Keyspace, bucket: Incarnation) -> Key {
+    Key::new(space, bucket, b"")
+}
+
+impl Purge {
+    pub fn new(store: &Store, set: SetIndex) -> Self {
+        Self {
+            store: store.for_records(),
+            set,
+            salt: store.runtime().random_u128(),
+            notes_max: (store.writing().limit_bytes() / BYTES_FOR_NOTE).min(NOTED_MAX) as usize,
+            after: SPACES.map(|space| start_of(space, Incarnation::default())),
+            noted: Vec::new(),
+            buckets: Vec::new(),
+            buckets_after: None,
+        }
+    }
+
+    /// Runs one round, which needs every drive in the map. The map is unchanged if no key is
+    /// purgeable.
+    pub async fn round(&mut self) -> Result<Purged> {
+        let (store, set) = (self.store.clone(), self.set);
+        let mut purged = Purged::default();
+        if is_turning(store.generation(set)) {
+            return store.finish_turn(set).await.map(|()| purged);
+        }
+        let generation = store.generation(set);
+        if generation == 0 || store.may_move().await? {
+            return Ok(purged);
+        }
+        store.require_current(set).await?;
+        // What a round has left that did not come to its end.
+        purged.keys += self.purge_expired().await?;
+        for space in 0..SPACES.len() {
+            purged.has_more |= self.note(space, generation).await?;
+        }
+        self.note_buckets(generation).await?;
+        if !self.noted.is_empty() || !self.buckets.is_empty() {
+            let epoch = store.epoch(set);
+            // A move that begins from now on renews the map, and so comes after this turn or ends it.
+            if !store.may_move().await? {
+                store.turn(set, epoch).await?;
+                purged.keys += self.purge_expired().await?;
+            }
+        }
+        Ok(purged)
+    }
+
+    /// Notes what is spent in the next range of a keyspace. Answers whether the next round should come early: there was more
+    /// than one takes, or this was the rest of a walk, behind which more may have been deleted.
+    async fn note(&mut self, space: usize, generation: u32) -> Result<bool> {
+        let after = self.after[space].clone();
+        let is_of_round =
+            |noted: &Noted| noted.generation == generation && noted.after.space() == after.space();
+        if self.noted.iter().any(is_of_round) {
+            return Ok(false);
+        }
+        let mut noted =
+            Noted { generation, last: after.clone(), after: after.clone(), hashes: Vec::new() };
+        let (most, start) = (self.notes_max, start_of(SPACES[space], Incarnation::default()));
+        let is_resumed = after != start;
+        let (mut next, mut kept) = (Some(after), 0);
+        while let Some(after) = next.take_if(|_| noted.hashes.len() < most && kept < KEPT_MAX) {
+            let mut page = self.store.spent_page(self.set, generation, &after).await?;
+            page.keys.retain(|spent| !self.noted.iter().any(|noted| self.is_among(noted, spent)));
+            let count = page.keys.len();
+            let going = self.store.without_kept(self.set, page.keys).await;
+            kept += count - going.len();
+            noted.hashes.extend(going.iter().map(|spent| self.hash(spent)));
+            if let Some(last) = going.last() {
+                noted.last = last.key.clone();
+            }
+            next = page.next;
+        }
+        let ends_a_walk = is_resumed && next.is_none();
+        self.after[space] = next.unwrap_or(start);
+        let count = noted.hashes.len();
+        if count > 0 {
+            noted.hashes.sort_unstable();
+            noted.hashes.shrink_to_fit();
+            self.noted.push(noted);
+        }
+        Ok(count >= most || ends_a_walk)
+    }
+
+    /// Purges what was noted long enough ago. Answers how many keys that were.
+    async fn purge_expired(&mut self) -> Result<usize> {
+        let (set, generation) = (self.set, self.store.generation(self.set));
+        let mut purged = 0;
+        while let Some(noted) =
+            self.noted.first().filter(|noted| has_expired(noted.generation, generation))
+        {
+            let page = self.store.spent_page(set, generation, &noted.after).await?;
+            let keys = page.keys.into_iter().filter(|spent| self.is_among(noted, spent));
+            let keys: Vec<_> = keys.map(|spent| (spent.key, spent.slot)).collect();
+            if !keys.is_empty() {
+                let purge = |epoch| Request::Purge { epoch, keys: keys.clone() };
+                self.store.ask_all(set, generation, purge, done).await?;
+                purged += keys.len();
+            }
+            match page.next.filter(|next| *next < noted.last) {
+                Some(next) => self.noted[0].after = next,
+                None => drop(self.noted.remove(0)),
+            }
+        }
+        self.forget_buckets(generation).await?;
+        Ok(purged)
+    }
+
+    fn hash(&self, spent: &Spent) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.salt, spent).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    fn is_among(&self, noted: &Noted, spent: &Spent) -> bool {
+        noted.after < spent.key
+            && spent.key <= noted.last
+            && noted.hashes.binary_search(&self.hash(spent)).is_ok()
+    }
+}
+
+fn done(reply: Reply) -> Option<()> {
+    matches!(reply, Reply::Done).then_some(())
+}
+
+impl Store {
+    /// Whether logs move between sets, or are about to.
+    async fn may_move(&self) -> Result<bool> {
+        if !self.has_grown() {
+            return Ok(false);
+        }
+        let now = self.present_assignment().await?;
+        Ok(now.sets() < self.sets().count() || !now.moves().is_empty() || now.begun().is_some())
+    }
+
+    /// What every drive in the map answers, while all of them vote and the map is of `generation`.
+    async fn ask_all<T>(
+        &self,
+        set: SetIndex,
+        generation: u32,
+        request: impl Fn(Epoch) -> Request,
+        take: impl Fn(Reply) -> Option<T>,
+    ) -> Result<Vec<(DriveIndex, T)>> {
+        for _ in 0..MAPS_MAX {
+            if self.generation(set) != generation {
+                break;
+            }
+            let members = self.occupied(set);
+            let requests =
+                self.voting_drives(set).iter().map(|drive| (drive, request(self.epoch(set))));
+            let mut replies = self.mailbox().send(set, requests.collect());
+            let (mut answers, mut refusing) = (Vec::new(), DriveSet::EMPTY);
+            while let Some((drive, reply)) = replies.next().await {
+                match reply {
+                    Reply::Refused { refusal, .. } => {
+                        refusing.insert(drive);
+                        if let Refusal::OldEpoch(map) = refusal {
+                            self.learn_map(set, *map);
+                        }
+                    }
+                    reply => answers.extend(take(reply).map(|answer| (drive, answer))),
+                }
+            }
+            match (members.len() - answers.len()) as u32 {
+                0 => return Ok(answers),
+                _ if !refusing.is_empty() => self.bring_map(set, refusing).await,
+                short_by => {
+                    return Err(Error::Unavailable { set, action: "purge deleted keys", short_by });
+                }
+            }
+        }
+        Err(Error::Busy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::spent;
+    use super::*;
+    use crate::api::{Condition, Deletion, Put, StorageClass};
+    use crate::payload::stage::Whole;
+    use crate::testing::{TestStore, settle_all};
+
+    #[test]
+    fn what_is_deleted_behind_a_long_walk_waits_for_one_pause_only() {
+        let world = TestStore::new(1, 1_700_000_000_000).upgraded();
+        let store = world.store.clone();
+        world.simulation.block_on(&world.runtime, async move {
+            store.create_bucket("bucket").await.expect("all is well");
+            let come_and_go = async |name: String| {
+                let put = Put {
+                    bucket: "bucket".to_owned(),
+                    key: name.clone().into(),
+                    size: 0,
+                    class: StorageClass::Standard,
+                    metadata: Vec::new(),
+                    tags: Vec::new(),
+                    condition: Condition::None,
+                };
+                store.put(put, &mut Whole::new(Bytes::new())).await.expect("all is well");
+                store.delete("bucket", &Deletion::of(name.into())).await.expect("all is well");
+            };
+            let count = spent::PAGE_KEYS as usize + 10;
+            for number in 0..count {
+                come_and_go(format!("key {number:04}")).await;
+            }
+            settle_all(&store.for_records()).await;
+            let mut purge = Purge::new(&store, SetIndex(0));
+            purge.notes_max = spent::PAGE_KEYS as usize;
+            let mut round = purge.round().await.expect("all answer");
+            assert_eq!(round, Purged { keys: 0, has_more: true });
+
+            come_and_go("before all others".to_owned()).await;
+            settle_all(&store.for_records()).await;
+            let mut purged = 0;
+            while round.has_more {
+                round = purge.round().await.expect("all answer");
+                purged += round.keys;
+            }
+            let after_the_pause = purge.round().await.expect("all answer");
+            assert_eq!(purged + after_the_pause.keys, count + 1);
+        });
+    }
+}

@@ -1,0 +1,129 @@
+//! Cleans up after deleted buckets: uploads, settings, dead archive keys, and each drive's closed
+//! mark.
+//!
+//! Invariants: nothing is deleted from an incarnation that has an object version. The mark is
+//! removed only when no drive has a key of the incarnation and the generation under which the
+//! deletion was observed has expired. From then on writers detect the deletion themselves.
+
+use std::collections::BTreeSet;
+
+use basalt_engine::generation::has_expired;
+use basalt_engine::record::Kind;
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::units::Incarnation;
+use basalt_net::mailbox::Mailbox;
+use basalt_net::reader::Head;
+use basalt_net::update::Wish;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+
+use super::spent::scanned;
+use super::{IN_FLIGHT, Purge, SPACES, done, start_of};
+use crate::error::Result;
+use crate::list::Range;
+
+/// Marks that one round asks of a drive.
+const MARKS_MAX: u32 = 1024;
+
+impl Purge {
+    /// Notes buckets that are closed on a drive and deleted, and ends what is left in them.
+    pub(super) async fn note_buckets(&mut self, generation: u32) -> Result<()> {
+        let (store, set, after) = (&self.store, self.set, self.buckets_after);
+        let closed = |reply| match reply {
+            Reply::Closed(buckets) => Some(buckets),
+            _ => None,
+        };
+        let pages = store
+            .ask_all(set, generation, |_| Request::Closed { after, limit: MARKS_MAX }, closed)
+            .await?;
+        self.buckets_after =
+            pages.iter().filter_map(|(_, page)| page.get(MARKS_MAX as usize - 1)).min().copied();
+        let mut gone: BTreeSet<Incarnation> =
+            pages.into_iter().flat_map(|(_, page)| page).collect();
+        for (noted, _) in &self.buckets {
+            gone.remove(noted);
+        }
+        if gone.is_empty() {
+            return Ok(());
+        }
+        // In this order: a bucket is closed after it was made.
+        for bucket in store.buckets().await? {
+            gone.remove(&bucket.incarnation);
+        }
+        // No drive was in a later generation while they were still there.
+        store
+            .ask_all(
+                set,
+                generation,
+                |epoch| Request::Spent { epoch, after: None, limit: 1 },
+                scanned,
+            )
+            .await?;
+        for bucket in gone {
+            match self.end_what_is_left(bucket).await {
+                Ok(true) => self.buckets.push((bucket, generation)),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::debug!(set = set.0, ?bucket, %error, "deleted bucket not cleaned up yet")
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers whether the bucket was empty, as one is that was deleted.
+    async fn end_what_is_left(&self, bucket: Incarnation) -> Result<bool> {
+        let (store, set) = (&self.store, self.set);
+        if store.has_versions(set, bucket).await? {
+            return Ok(false);
+        }
+        for space in SPACES {
+            let mut left = Range::all(set, start_of(space, bucket)).with_markers();
+            loop {
+                let page = left.next_page(store).await?;
+                if page.is_empty() {
+                    break;
+                }
+                let ends = page.iter().map(|found| async move {
+                    let wish = |head: Option<&Head>| match head.map(|(_, record)| record.kind()) {
+                        Some(kind) if kind.is_version() || kind == Kind::Removed => Wish::Write,
+                        _ => Wish::Nothing,
+                    };
+                    let read = store.read_key_here(set, found.key()).await?;
+                    store.write_after(set, found.key(), store.tombstone(), read.found, wish).await
+                });
+                stream::iter(ends).buffer_unordered(IN_FLIGHT).try_collect::<()>().await?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Takes away the marks that were noted long enough ago. Those of buckets that still have keys are noted anew.
+    pub(super) async fn forget_buckets(&mut self, generation: u32) -> Result<()> {
+        while let Some(&(incarnation, seen)) = self.buckets.first()
+            && has_expired(seen, generation)
+        {
+            if !self.has_keys(incarnation, generation).await? {
+                let forget = |_| Request::ReopenBucket { incarnation, by: None };
+                self.store.ask_all(self.set, generation, forget, done).await?;
+            }
+            self.buckets.remove(0);
+        }
+        Ok(())
+    }
+
+    async fn has_keys(&self, bucket: Incarnation, generation: u32) -> Result<bool> {
+        for space in SPACES {
+            let first = |_| Request::Scan { after: Some(start_of(space, bucket)), limit: 1 };
+            let pages = self.store.ask_all(self.set, generation, first, scanned).await?;
+            if pages
+                .iter()
+                .flat_map(|(_, (entries, _))| entries)
+                .any(|entry| entry.key.bucket() == bucket)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

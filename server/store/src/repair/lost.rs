@@ -1,0 +1,320 @@
+//! Handles lost payloads: their drives were replaced, and fewer than k shards remain.
+//!
+//! An unreadable payload is not necessarily lost. A shard that fails verification may read
+//! correctly again after a transient controller, cable or memory fault. A version therefore counts
+//! as lost only if too few drives hold any shard of it, and this has lasted for hours
+//! ([`Deployment::lost_after`](crate::object::store::Deployment)). Until then its key returns 503
+//! and accepts writes.
+//!
+//! An unreadable record that may have been chosen blocks every write. No other record can take its
+//! slot, so it is decided unchanged as soon as its shards are known to be gone.
+//!
+//! A lost version is followed by a record that marks it as lost and references the same payloads.
+//! The key stays listed and keeps the data that the version superseded. If an old drive returns
+//! with enough shards, the version is readable again and a further record clears the mark
+//! ([`Store::take_back`]).
+//!
+//! No writer may still be about to acknowledge the version, so both conditions must hold
+//! (`docs/internals/protocol.md`, "Lost"):
+//! - Every drive of the current map replies as a member with that map. The missing shards were thus
+//!   on drives that may never return, or were discarded.
+//! - The same record already lacked shards under an older map, and a newer map has since been
+//!   installed ([`Store::fence_writers_of_the_lost`]). A writer proposes in one epoch and drives
+//!   reject steps of older epochs, so no copy is in flight and the writer cannot succeed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use basalt_engine::Error as DriveError;
+use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
+use basalt_engine::request::{Reply, Request};
+use basalt_engine::seam::{Aside, Clock, Moment, Random, Runtime, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Epoch, Key, OperationId, SetIndex, Slot};
+use basalt_net::loss::{self, Census, Judgement, Newest, Suspicion, found_record, lost_record};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::reader::{Head, Reading};
+
+use crate::error::{Error, Result};
+use crate::store::Store;
+use crate::version::{Which, archived_in};
+
+/// How long a version must be unreachable, with all drives responding, before it counts as lost.
+pub const LOST_AFTER: Duration = Duration::from_secs(6 * 3600);
+/// For how long an object with too many corrupt shards keeps a new drive from voting.
+const CORRUPT_AFTER: Duration = Duration::from_secs(600);
+/// Records that are kept in mind; the others wait for their turn.
+const MISSED_MAX: usize = 65_536;
+
+/// The records that were found without enough shards.
+#[derive(Default)]
+pub(crate) struct Missed(BTreeMap<(SetIndex, Key), Miss>);
+
+#[derive(Clone, Copy)]
+struct Miss {
+    /// The record, and the map under which it was found so first.
+    what: Suspicion,
+    since: Moment,
+    is_gone: bool,
+}
+
+/// Whether enough shards of a payload remain on all drives together.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Left {
+    Enough,
+    /// Enough only with shards that were found to be wrong.
+    InDoubt,
+    TooFew,
+}
+
+impl Missed {
+    /// Notes the record, and answers what is known of it by now.
+    fn note(&mut self, place: (SetIndex, Key), now: Miss) -> Option<Miss> {
+        match self.0.get_mut(&place) {
+            Some(known) if known.what.is_same(&now.what) => {
+                known.is_gone = now.is_gone;
+                Some(*known)
+            }
+            known => {
+                if known.is_some() || self.0.len() < MISSED_MAX {
+                    self.0.insert(place, now);
+                }
+                None
+            }
+        }
+    }
+
+    fn forget(&mut self, set: SetIndex, key: &Key) {
+        self.0.remove(&(set, key.clone()));
+    }
+
+    fn any_since(&self, set: SetIndex, epoch: Epoch) -> bool {
+        self.0.iter().any(|((of, _), known)| (*of, known.what.since) == (set, epoch))
+    }
+}
+
+impl Store {
+    /// Finds out whether the newest record of the key is lost, and does what follows from it. Answers whether
+    /// another record is the newest one now, or this one is decided.
+    pub(crate) async fn consider_loss(&self, set: SetIndex, key: &Key) -> Result<bool> {
+        let epoch = self.map(set).epoch;
+        let Some(newest) = self.newest(set, key).await else {
+            return Ok(false);
+        };
+        let (slot, record) = &newest.head;
+        let left = self.left_of(set, key, record).await.unwrap_or(Left::Enough);
+        if left == Left::Enough {
+            self.missed().borrow_mut().forget(set, key);
+            return Ok(false);
+        }
+        let now = self.runtime().now();
+        let what = Suspicion::of(&newest.head, epoch);
+        let miss = Miss { what, since: now, is_gone: left == Left::TooFew };
+        let known = self.missed().borrow_mut().note((set, key.clone()), miss);
+        let known = known.filter(|_| self.map(set).epoch == epoch).unwrap_or(miss);
+        let is_fenced = known.what.is_certain(&what);
+        let has_lasted = now.since(known.since) >= self.lost_after();
+        match loss::judge(newest.decided, miss.is_gone, is_fenced, has_lasted) {
+            Judgement::Wait => return Ok(false),
+            Judgement::Decide => {
+                let operation = record.operation();
+                self.decide_without_payload(set, key, *slot, newest.base, operation).await?;
+            }
+            Judgement::Lost => {
+                self.decide_lost(set, key, newest).await?;
+                self.missed().borrow_mut().forget(set, key);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether that record of the key cannot be had back from the drives that are there: its shards are missing, or
+    /// have been corrupt for too long to blame a passing read error.
+    pub(crate) fn is_gone(&self, set: SetIndex, key: &Key, head: &Head) -> bool {
+        let missed = self.missed().borrow();
+        let known = missed.0.get(&(set, key.clone()));
+        known.is_some_and(|known| {
+            let has_lasted = self.runtime().now().since(known.since) >= CORRUPT_AFTER;
+            (known.is_gone || has_lasted) && known.what.is_same(&Suspicion::of(head, Epoch(0)))
+        })
+    }
+
+    /// Renews the map if records were found without enough shards under the current one.
+    pub async fn fence_writers_of_the_lost(&self, set: SetIndex) -> Result<()> {
+        let epoch = self.map(set).epoch;
+        let needed = self.missed().borrow().any_since(set, epoch);
+        if needed { self.renew_map(set).await } else { Ok(()) }
+    }
+
+    /// The newest record of the key that is decided, or else may be, and whether it is decided, as
+    /// every member tells with the present map; `None` where one does not answer.
+    async fn newest(&self, set: SetIndex, key: &Key) -> Option<Newest> {
+        let map = self.map(set);
+        let mut reading = Reading::new(self.quorums(set), self.voting_drives(set));
+        for (drive, digest) in self.digests(set, key).await {
+            reading.add(drive, digest);
+        }
+        Newest::of(&reading, DriveSet::all(map.drive_count()), map.epoch)
+    }
+
+    /// What all drives together have of the record's payloads; `None` where one does not say.
+    async fn left_of(&self, set: SetIndex, key: &Key, record: &Record) -> Option<Left> {
+        if record.kind() != Kind::Data {
+            return Some(Left::Enough);
+        }
+        let own: Vec<Layout> = record.payloads().collect();
+        match self.left_of_payloads(set, &own).await? {
+            Left::Enough if record.form() == PayloadForm::Manifest => {
+                let all = self.payloads_of(key, record).await.ok()?;
+                self.left_of_payloads(set, &all).await
+            }
+            left => Some(left),
+        }
+    }
+
+    async fn left_of_payloads(&self, set: SetIndex, layouts: &[Layout]) -> Option<Left> {
+        // What lies on another set is that one's to miss.
+        let here = layouts.iter().filter(|layout| layout.set == set.0).cloned().collect::<Vec<_>>();
+        let short = self.short_of(set, here, |layouts| {
+            let payloads = layouts.iter().map(|layout| layout.payload).collect();
+            Request::Holds { payloads }
+        });
+        let mut left = Left::Enough;
+        for layout in short.await? {
+            left = Left::InDoubt;
+            let look = |layouts: &[Layout]| first_of(&layouts[0]);
+            if !self.short_of(set, vec![layout], look).await?.is_empty() {
+                return Some(Left::TooFew);
+            }
+        }
+        Some(left)
+    }
+
+    /// Those of `layouts` of which fewer than k drives say that they have a shard, asked by `question`; `None`
+    /// where a drive does not answer.
+    async fn short_of(
+        &self,
+        set: SetIndex,
+        layouts: Vec<Layout>,
+        question: impl Fn(&[Layout]) -> Request,
+    ) -> Option<Vec<Layout>> {
+        if layouts.is_empty() {
+            return Some(layouts);
+        }
+        let drives = DriveSet::all(self.drive_count(set));
+        let ask = |drive| (drive, question(&layouts));
+        let mut replies = self.mailbox().send(set, drives.iter().map(ask).collect());
+        let mut census = Census::of(layouts);
+        while let Some((drive, reply)) = replies.next().await {
+            match reply {
+                Reply::Holds(holds) => census.take(drive, &holds),
+                // Whatever comes of reading it: it is there.
+                Reply::Run(_)
+                | Reply::Small(_)
+                | Reply::Failed(DriveError::Corrupt { .. } | DriveError::Io { .. }) => {
+                    census.take(drive, &[true]);
+                }
+                Reply::Failed(DriveError::PayloadMissing { .. }) => census.take(drive, &[false]),
+                _ => {}
+            }
+        }
+        census.short(drives)
+    }
+
+    /// Has the record followed by one that says that it is lost, if it still is the head.
+    async fn decide_lost(&self, set: SetIndex, key: &Key, newest: Newest) -> Result<()> {
+        let (slot, record) = newest.head.clone();
+        tracing::error!(
+            set = set.0,
+            ?key,
+            version = %record.version(),
+            "object data is lost: too few shards remain, and the drives that held the others \
+             were replaced. The key returns 503 until it is overwritten or deleted, or one of \
+             those drives is put back"
+        );
+        let lost = lost_record(&record, OperationId(self.runtime().random_u128()));
+        let lost = described_anew(key, slot, lost);
+        let wish = move |head: Option<&Head>| loss::wish(record.operation(), slot, head);
+        self.write_after(set, key, lost, newest.found(), wish).await
+    }
+
+    /// Rebuilds what was lost, if enough of it has turned up, and has it decided that it is there. Answers
+    /// whether it is.
+    pub(crate) async fn take_back(&self, set: SetIndex, key: &Key, head: &Head) -> Result<bool> {
+        let (slot, lost) = head;
+        if lost.kind() != Kind::Lost || lost.payload_count() == 0 {
+            return Ok(false);
+        }
+        let found = found_record(lost, OperationId(self.runtime().random_u128()));
+        let Ok(payloads) = self.payloads_of(key, &found).await else { return Ok(false) };
+        let drives = (0..self.drive_count(set) as u8).map(DriveIndex).collect();
+        self.complete_shards(set, key, &found, &payloads, &drives).await;
+        if !self.are_within_reach(payloads.into_iter()).await {
+            return Ok(false);
+        }
+        let read = self.read_key_here(set, key).await?;
+        let (operation, slot) = (lost.operation(), *slot);
+        let wish = move |head: Option<&Head>| loss::wish(operation, slot, head);
+        let version = found.version();
+        let found = described_anew(key, slot, found);
+        self.write_after(set, key, found, read.found().clone(), wish).await?;
+        tracing::warn!(set = set.0, ?key, %version, "a lost version is readable again");
+        Ok(true)
+    }
+
+    /// The record as it is read: one that is lost is no obstacle where enough of it has turned up.
+    pub(crate) async fn readable(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: Record,
+    ) -> Result<Record> {
+        if record.kind() != Kind::Lost {
+            return Ok(record);
+        }
+        let lost = Error::Lost { set, version: record.version() };
+        if record.payload_count() == 0 {
+            return Err(lost);
+        }
+        let found = found_record(&record, record.operation());
+        let is_there = match self.payloads_of(key, &found).await {
+            Ok(payloads) => self.are_within_reach(payloads.into_iter()).await,
+            Err(_) => false,
+        };
+        if !is_there {
+            return Err(lost);
+        }
+        // Settling says so for good.
+        let (store, key) = (self.clone(), key.clone());
+        self.runtime().spawn(async move {
+            if let Err(error) = store.settle_key(set, &key).await {
+                tracing::debug!(set = set.0, ?key, %error, "a lost version is not restored yet");
+            }
+        });
+        Ok(found)
+    }
+}
+
+/// The same version, described by another record than the one in `slot`.
+fn described_anew(key: &Key, slot: Slot, record: Record) -> Record {
+    let archived = archived_in(key).map(|(_, which)| which);
+    let which = archived.unwrap_or_else(|| Which::of(slot, &record));
+    let lineage = record.lineage().map(|lineage| which.described_anew(lineage));
+    record.with_lineage(lineage)
+}
+
+/// A request that shows whether a drive has anything of a payload.
+fn first_of(layout: &Layout) -> Request {
+    match layout.is_small() {
+        true => Request::ReadSmall { payload: layout.payload },
+        false => Request::ReadRun { payload: layout.payload, first_block: 0, blocks: 1 },
+    }
+}
+
+/// What answers for a version that is lost.
+pub(crate) fn refuse_lost(set: SetIndex, record: &Record) -> Result<()> {
+    match record.kind() {
+        Kind::Lost => Err(Error::Lost { set, version: record.version() }),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,316 @@
+//! Membership of an erasure set. Its map is decided like any other value, one epoch at a time.
+//!
+//! A replacement drive joins as a non-voting learner, whether it is empty or a former member. Once
+//! that map is durable on W drives, every later decision reaches its quorum without the replaced
+//! drive. A full comparison then copies every key known to R voting drives to the learner, and only
+//! then does a further map let it vote. An empty heal queue does not prove that the learner is
+//! complete; the comparison does.
+
+use std::time::Duration;
+
+use basalt_engine::request::{Member, Reply, Request, SetMap};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{
+    Ballot, DriveId, DriveIndex, Epoch, Incarnation, Key, Keyspace, SET_DRIVES_MAX, SetIndex,
+};
+use basalt_net::mailbox::Mailbox;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use crate::api::StorageClass;
+use crate::error::{Error, Result};
+use crate::key::asking::STEP_DEADLINE;
+use crate::key::register::Write;
+use crate::store::Store;
+
+/// What the names of the registers of maps begin with.
+pub(crate) const MAPS: &str = "map/";
+
+/// How many drives of a set are online, and how many are required.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Muster {
+    /// Drives that do not answer, do not vote, or are damaged: what only these hold cannot be relied on.
+    pub missing: usize,
+    /// Drives that may be missing while every object of class STANDARD is read. One with less parity may need a
+    /// drive that was replaced, which finds its place again.
+    pub spare: usize,
+    /// Drives that may be missing while what was decided can be told.
+    pub deciding_without: usize,
+    /// Drives that may be missing while the others are a majority.
+    pub majority_without: usize,
+}
+
+impl Store {
+    /// Polls all drives of a set for whether they are online and voting.
+    pub async fn muster(&self, set: SetIndex) -> Muster {
+        let drives = DriveSet::all(self.drive_count(set)).iter();
+        let requests = drives.map(|drive| (drive, Request::Status)).collect();
+        let mut replies = self.mailbox().insist(set, requests);
+        let deadline = self.runtime().now().plus(STEP_DEADLINE);
+        let mut answered = Vec::new();
+        while let Some((position, reply)) = self.next_before(&mut replies, deadline).await {
+            if let Reply::Status(status) = reply {
+                self.learn_map(set, status.map);
+                answered.push((position, status.drive));
+            }
+        }
+        // A damaged drive tells how it is, and nothing of any key.
+        let digest = || Request::Digest { key: map_key(set), payload: false };
+        let requests = answered.iter().map(|(position, _)| (*position, digest())).collect();
+        let (mut replies, mut sound) = (self.mailbox().insist(set, requests), DriveSet::EMPTY);
+        let deadline = self.runtime().now().plus(STEP_DEADLINE);
+        while let Some((position, reply)) = self.next_before(&mut replies, deadline).await {
+            if matches!(reply, Reply::Digest(_)) {
+                sound.insert(position);
+            }
+        }
+        answered.retain(|(position, _)| sound.contains(*position));
+        let members = self.map(set).drives;
+        let is_full = |(position, drive): &&(DriveIndex, DriveId)| {
+            members[usize::from(position.0)] == Member { drive: *drive, voting: true }
+        };
+        let full = answered.iter().filter(is_full).count();
+        Muster {
+            missing: members.len() - full,
+            spare: self.parity(set, StorageClass::Standard).into(),
+            deciding_without: members.len() - self.quorums(set).read,
+            majority_without: members.len() - self.quorums(set).accept,
+        }
+    }
+
+    /// Sends a request to each of `drives`, and returns the replies that arrive `within` that time.
+    pub async fn poll(
+        &self,
+        set: SetIndex,
+        drives: DriveSet,
+        within: Duration,
+        request: impl Fn() -> Request,
+    ) -> Vec<(DriveIndex, Reply)> {
+        let mut answers = Vec::new();
+        if drives.is_empty() {
+            return answers;
+        }
+        let requests = drives.iter().map(|drive| (drive, request())).collect();
+        let mut replies = self.mailbox().send(set, requests);
+        let deadline = self.runtime().now().plus(within);
+        while let Some(answer) = self.next_before(&mut replies, deadline).await {
+            answers.push(answer);
+        }
+        answers
+    }
+
+    /// Removes offline drives from the map, if a write quorum of voting drives remains. A drive that returns joins like
+    /// one that was replaced.
+    pub async fn vacate(&self, set: SetIndex, positions: DriveSet) -> Result<()> {
+        let needed = self.quorums(set).accept;
+        let vacate = |map: &mut SetMap| {
+            positions.iter().for_each(|at| map.drives[usize::from(at.0)] = Member::VACANT);
+            let voting = map.drives.iter().filter(|member| member.voting).count();
+            match needed.saturating_sub(voting) as u32 {
+                0 => Ok(()),
+                short_by => Err(Error::Unavailable { set, action: "remove a drive", short_by }),
+            }
+        };
+        let map = self.change_map(set, vacate).await?;
+        self.install(set, &map).await.map(drop)
+    }
+
+    /// Decides a map with `drive` as a learner at `position`. The drive now at that position no
+    /// longer counts as voting, regardless of the current map: it may only accept the new map.
+    pub async fn join(
+        &self,
+        set: SetIndex,
+        position: DriveIndex,
+        drive: DriveId,
+    ) -> Result<SetMap> {
+        self.set_candidate(set, position, true);
+        let join = |map: &mut SetMap| {
+            map.drives[usize::from(position.0)] = Member { drive, voting: false };
+            Ok(())
+        };
+        let joined = self.change_map(set, join).await;
+        self.set_candidate(set, position, false);
+        joined
+    }
+
+    /// Decides a map in which the drive at `position` votes. To be called after a full compare that found nothing
+    /// lacking, and began with the members `compared`.
+    pub async fn admit(
+        &self,
+        set: SetIndex,
+        position: DriveIndex,
+        compared: &[Member],
+    ) -> Result<SetMap> {
+        let admit = |map: &mut SetMap| {
+            if !have_stayed(compared, &map.drives) {
+                return Err(Error::Conflict);
+            }
+            map.drives[usize::from(position.0)].voting = true;
+            Ok(())
+        };
+        let map = self.change_map(set, admit).await?;
+        self.install(set, &map).await?;
+        Ok(map)
+    }
+
+    /// Makes `map` durable on every drive that answers, at least on W of them. Returns which.
+    pub async fn install(&self, set: SetIndex, map: &SetMap) -> Result<DriveSet> {
+        let drives = self.mailbox().drive_count(set) as u8;
+        let request = |drive| (drive, Request::InstallMap { map: map.clone() });
+        let (mut done, needed) = (DriveSet::EMPTY, self.quorums(set).accept);
+        for send in self.tries() {
+            let others = (0..drives).map(DriveIndex).filter(|drive| !done.contains(*drive));
+            let mut replies = send(self.mailbox(), set, others.map(request).collect());
+            while let Some((drive, reply)) = replies.next().await {
+                if matches!(reply, Reply::Done) {
+                    done.insert(drive);
+                }
+            }
+            if done.len() >= needed {
+                self.learn_map(set, map.clone());
+                return Ok(done);
+            }
+        }
+        let short_by = (needed - done.len()) as u32;
+        Err(Error::Unavailable { set, action: "update its membership", short_by })
+    }
+
+    /// Brings the present map to `drives`, which have an older one and are needed now. Upkeep would take seconds.
+    pub(crate) async fn bring_map(&self, set: SetIndex, drives: DriveSet) {
+        let map = self.map(set);
+        let request = |drive| (drive, Request::InstallMap { map: map.clone() });
+        let mut replies = self.mailbox().insist(set, drives.iter().map(request).collect());
+        let deadline = self.runtime().now().plus(STEP_DEADLINE);
+        while let Some((drive, reply)) = self.next_before(&mut replies, deadline).await {
+            tracing::debug!(
+                set = set.0,
+                drive = drive.0,
+                epoch = map.epoch.0,
+                ?reply,
+                "set map sent to drive"
+            );
+        }
+    }
+
+    /// The newest map that was decided, whether or not any drive has installed it.
+    pub async fn decided_map(&self, set: SetIndex) -> Result<Option<SetMap>> {
+        let read = self.read_key(set, &map_key(set)).await?;
+        Ok(read.live().and_then(|record| decode_map(record.metadata())))
+    }
+
+    /// Decides a map of the same members, one epoch on, and makes it durable: what was begun before
+    /// and is not decided by then has come to nothing, wherever its messages are.
+    pub(crate) async fn renew_map(&self, set: SetIndex) -> Result<()> {
+        let map = self.change_map(set, |_| Ok(())).await?;
+        self.install(set, &map).await.map(drop)
+    }
+
+    /// Gives the set its first generation. Every node must support generations.
+    pub async fn begin_generations(&self, set: SetIndex) -> Result<()> {
+        let begin = |map: &mut SetMap| {
+            map.generation = map.generation.max(1);
+            Ok(())
+        };
+        let map = self.change_map(set, begin).await?;
+        self.install(set, &map).await.map(drop)
+    }
+
+    pub(crate) async fn change_map(
+        &self,
+        set: SetIndex,
+        change: impl FnOnce(&mut SetMap) -> Result<()>,
+    ) -> Result<SetMap> {
+        let key = map_key(set);
+        let before = self.read_key(set, &key).await?;
+        // A map that was decided and never installed comes first.
+        let decided = before.live().and_then(|record| decode_map(record.metadata()));
+        if let Some(decided) = decided.filter(|decided| decided.epoch > self.map(set).epoch) {
+            self.install(set, &decided).await?;
+        }
+        let mut map = self.map(set);
+        map.epoch = Epoch(map.epoch.0 + 1);
+        change(&mut map)?;
+        let record = self.system_record(encode_map(&map));
+        let write = Write::staged(key, record, before.condition(), &before, None);
+        self.write_key(set, write).await?;
+        Ok(map)
+    }
+}
+
+/// Whether no drive was exchanged or has lost its vote. Scans carry no epoch: a compare may have taken the word of a blank
+/// drive, which joined on another core or node, for that of the one before it.
+fn have_stayed(before: &[Member], now: &[Member]) -> bool {
+    before.iter().zip(now).all(|(was, is)| was.drive == is.drive && (is.voting || !was.voting))
+}
+
+/// The id of a map's proposer. Its lowest bits mark the drives that the proposer treats as
+/// non-voting.
+pub fn proposer_of_map(random: u64, voting: DriveSet) -> u64 {
+    let all = random | ((1 << SET_DRIVES_MAX) - 1);
+    voting.iter().fold(all, |id, drive| id & !(1 << drive.0))
+}
+
+/// Whether the proposer of a map at `ballot` treats the drive at `position` as voting.
+pub fn is_taken_for_voting(ballot: Ballot, position: DriveIndex) -> bool {
+    ballot.proposer >> position.0 & 1 == 0
+}
+
+/// The register that holds a set's map, on the set itself.
+pub fn map_key(set: SetIndex) -> Key {
+    let name = format!("{MAPS}{}", set.0);
+    Key::new(Keyspace::System, Incarnation::default(), name.as_bytes())
+}
+
+/// Epoch (u64), drive count (u8), then for each drive its id (u128) and whether it votes (u8), then the
+/// generation (u32), unless it is 0.
+fn encode_map(map: &SetMap) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put_u64_le(map.epoch.0);
+    out.put_u8(u8::try_from(map.drives.len()).expect("at most sixteen"));
+    for member in &map.drives {
+        out.put_u128_le(member.drive.0);
+        out.put_u8(u8::from(member.voting));
+    }
+    if map.generation > 0 {
+        out.put_u32_le(map.generation);
+    }
+    out.freeze()
+}
+
+fn decode_map(mut bytes: Bytes) -> Option<SetMap> {
+    let epoch = Epoch(bytes.try_get_u64_le().ok()?);
+    let count = bytes.try_get_u8().ok()?;
+    let mut drives = Vec::with_capacity(usize::from(count));
+    for _ in 0..count {
+        let drive = DriveId(bytes.try_get_u128_le().ok()?);
+        drives.push(Member { drive, voting: bytes.try_get_u8().ok()? == 1 });
+    }
+    let generation = if bytes.is_empty() { 0 } else { bytes.try_get_u32_le().ok()? };
+    Some(SetMap { epoch, generation, drives })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestStore;
+
+    #[test]
+    fn a_compare_admits_nobody_if_a_drive_has_lost_its_vote_meanwhile() {
+        let world = TestStore::new(6, 1_700_000_000_000);
+        let (store, set) = (world.store.for_records(), SetIndex(0));
+        world.simulation.block_on(&world.runtime, async move {
+            let join = async |at: u8| {
+                let drive = store.map(set).drives[usize::from(at)].drive;
+                let map = store.join(set, DriveIndex(at), drive).await.unwrap();
+                store.install(set, &map).await.unwrap();
+                map.drives
+            };
+            let (one_blank, two_blank) = (join(0).await, join(1).await);
+            assert_eq!(store.admit(set, DriveIndex(0), &one_blank).await, Err(Error::Conflict));
+            for at in [0, 1] {
+                store.admit(set, DriveIndex(at), &two_blank).await.expect("others may gain a vote");
+            }
+            assert_eq!(store.voting_drives(set), DriveSet::all(4));
+        });
+    }
+}

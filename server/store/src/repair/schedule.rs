@@ -1,0 +1,79 @@
+//! The schedule of a set's daily comparison, as a system key on that set.
+
+use std::time::Duration;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::units::{Incarnation, Key, Keyspace, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use crate::api::Condition;
+use crate::error::Result;
+use crate::key::register::Write;
+use crate::store::Store;
+
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Schedule {
+    /// When the last comparison finished, in milliseconds since 1970.
+    pub finished_ms: Option<u64>,
+    /// The last key that an unfinished comparison has covered.
+    pub resume_after: Option<Key>,
+}
+
+impl Schedule {
+    pub fn key() -> Key {
+        Key::new(Keyspace::System, Incarnation::default(), b"comparison")
+    }
+
+    /// A time far in the future comes from a wrong clock, and postpones nothing.
+    pub fn is_due(&self, now_ms: u64, interval: Duration) -> bool {
+        let is_old = |finished: u64| Duration::from_millis(finished.abs_diff(now_ms)) >= interval;
+        self.resume_after.is_some() || self.finished_ms.is_none_or(is_old)
+    }
+
+    /// The time (u64, 0 for none), then the key, if there is one.
+    fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        out.put_u64_le(self.finished_ms.unwrap_or(0));
+        out.put_slice(self.resume_after.as_ref().map_or(&[], Key::as_bytes));
+        out.freeze()
+    }
+
+    fn decode(mut bytes: Bytes) -> Self {
+        let finished_ms = bytes.try_get_u64_le().ok().filter(|time| *time > 0);
+        Self { finished_ms, resume_after: Key::from_stored(bytes) }
+    }
+}
+
+impl Store {
+    pub async fn comparison_schedule(&self, set: SetIndex) -> Result<Schedule> {
+        let read = self.read_key(set, &Schedule::key()).await?;
+        Ok(read.live().map(|record| Schedule::decode(record.metadata())).unwrap_or_default())
+    }
+
+    pub async fn save_comparison_schedule(&self, set: SetIndex, schedule: &Schedule) -> Result<()> {
+        let (before, record) =
+            (self.read_key(set, &Schedule::key()).await?, self.system_record(schedule.encode()));
+        self.write_key(set, Write::staged(Schedule::key(), record, Condition::None, &before, None))
+            .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comparison_is_due_when_none_has_finished_within_the_interval() {
+        let is_due = |finished_ms, resume_after| {
+            let schedule = Schedule { finished_ms, resume_after };
+            assert_eq!(Schedule::decode(schedule.encode()), schedule);
+            schedule.is_due(5_000, Duration::from_secs(1))
+        };
+        assert!(is_due(None, None));
+        assert!(is_due(Some(4_000), None));
+        assert!(!is_due(Some(4_001), None));
+        assert!(is_due(Some(4_001), Some(Schedule::key())), "it was interrupted");
+        assert!(is_due(Some(9_000), None), "a clock was ahead");
+    }
+}

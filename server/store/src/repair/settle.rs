@@ -1,0 +1,512 @@
+//! Settles records: makes them decided and certified, with every shard durable on every drive.
+//!
+//! This is the one mechanism behind certificate spreading, repair and catch-up. Every drive keeps the
+//! set of its unsettled keys; the owner core of a set walks the union of them and settles key by key.
+//! Each step may be repeated, and stopping anywhere loses nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use basalt_engine::generation::has_expired;
+use basalt_engine::record::{Kind, Layout, PayloadForm, Record};
+use basalt_engine::request::{Certificate, Digest, Orphan, Refusal, Reply, Request, SmallShard};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::subset::DriveSet;
+use basalt_engine::units::{DriveIndex, Key, Keyspace, SetIndex, Slot};
+use basalt_net::mailbox::Mailbox;
+use basalt_net::proposer::copy_for;
+use basalt_net::quorum::shards_to_acknowledge_degraded;
+
+use crate::error::{Error, Result};
+use crate::payload::rebuild::rebuild_shards;
+use crate::store::Store;
+use crate::upload::{State, Upload, object_key, upload_key};
+use crate::version::{archived_in, may_have_archives};
+
+/// Orphans that one request asks for.
+const ORPHANS_PAGE: u32 = 256;
+/// Times that a key is looked at again after something pending was ended.
+const ATTEMPTS: u32 = 16;
+
+/// The result of settling one key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Settled {
+    /// Every drive of the set has its record and its shards.
+    Fully,
+    /// Every drive that answers has; others are still owed theirs.
+    OnLiveDrives,
+    /// There is nothing there.
+    Absent,
+}
+
+/// Keys of a set that are settled at the same time by one who has many.
+pub(crate) const IN_FLIGHT: usize = 8;
+
+/// The most keys that a node heals at the same time in one set, and the most large objects among them.
+const HEALING_CONCURRENCY_MAX: usize = 256;
+pub const LARGE_IN_FLIGHT_MAX: usize = 2 * IN_FLIGHT;
+/// Healing an object above this size takes up to a MiB of memory for each shard.
+pub const LARGE_BYTES: u64 = 256 << 10;
+/// The response time of drives up to which healing works on [`IN_FLIGHT`] keys at a time.
+const UNLOADED_RESPONSE: Duration = Duration::from_millis(2);
+
+/// Cores and drives serve requests in order of arrival, so a task's share is its share of the requests in flight.
+/// As clients lengthen the queues, healing sends more requests at once, in proportion, and so keeps its rate.
+/// Healing a key waits for every drive, so the longest queue counts.
+fn concurrency_at(response: Duration) -> usize {
+    let scaled = IN_FLIGHT as u128 * response.as_micros() / UNLOADED_RESPONSE.as_micros();
+    (scaled as usize).clamp(IN_FLIGHT, HEALING_CONCURRENCY_MAX)
+}
+
+/// The result of healing a record's shards.
+pub(crate) struct Completed {
+    /// Drives that have everything.
+    pub drives: DriveSet,
+    /// No rebuilding failed for want of shards.
+    pub is_readable: bool,
+    /// A drive has no room for its shard.
+    pub is_full: bool,
+}
+
+/// The shards that drives report as missing.
+struct Missing {
+    /// The drives that said so, each complete once it has what it lacks.
+    complete: BTreeSet<DriveIndex>,
+    /// What they lack, by the index of the payload.
+    shards: BTreeMap<usize, Vec<(DriveIndex, usize)>>,
+}
+
+impl Store {
+    /// Settles one key as far as the responding drives allow. Works in any key scope.
+    pub async fn settle_key(&self, set: SetIndex, key: &Key) -> Result<Settled> {
+        let store = self.for_records();
+        let settled = match store.settle_head(set, key).await {
+            Err(Error::BucketClosing) => {
+                store.settle_in_closed_bucket(set, key).await?;
+                store.settle_head(set, key).await
+            }
+            settled => settled,
+        };
+        if matches!(settled, Ok(Settled::Fully)) {
+            self.note_settled();
+        }
+        settled
+    }
+
+    /// How many keys a node heals at the same time.
+    pub fn healing_concurrency(&self, set: SetIndex) -> usize {
+        self.response_time(set).map_or(IN_FLIGHT, concurrency_at)
+    }
+
+    async fn settle_head(&self, set: SetIndex, key: &Key) -> Result<Settled> {
+        self.let_go(set, key).await?;
+        if key.space() == Keyspace::Versions {
+            self.tend_archive(set, key).await?;
+        }
+        let seen = self.generation(set);
+        let head = match self.decide_head(set, key).await {
+            Err(Error::Unreadable { .. }) if self.consider_loss(set, key).await? => {
+                self.decide_head(set, key).await?
+            }
+            head => head?,
+        };
+        let digests = self.digests(set, key).await;
+        self.end_vain_proposals(set, key, head.as_ref(), &digests).await?;
+        let Some((slot, record)) = head else { return Ok(Settled::Absent) };
+        if key.space() == Keyspace::Objects {
+            self.end_what_is_gone(set, key, slot, &record).await?;
+        }
+        let drives = self.mailbox().drive_count(set);
+        let taught = self.teach(set, key, slot, &record, &digests, seen).await;
+        if self.take_back(set, key, &(slot, record.clone())).await? {
+            return Box::pin(self.settle_head(set, key)).await;
+        }
+        let payloads = match self.payloads_of(key, &record).await {
+            // A manifest that cannot be read may be lost, too.
+            Err(Error::Unreadable { .. }) => None,
+            payloads => Some(payloads?),
+        };
+        let (mut is_readable, mut is_full) = (false, false);
+        if let Some(payloads) = payloads {
+            let completed = self.complete_shards(set, key, &record, &payloads, &taught).await;
+            let certificate = Certificate { slot, operation: record.operation() };
+            let needed = self.drives_to_settle(set, &record);
+            if needed.is_subset(completed.drives) {
+                let listed = payloads.get(record.payload_count()..).unwrap_or_default();
+                self.certify_settled(set, needed, key, certificate, listed).await?;
+                return Ok(Settled::Fully);
+            }
+            if self.is_durable_on(set, completed.drives, &payloads) {
+                self.trim(set, key, certificate).await;
+            }
+            (is_readable, is_full) = (completed.is_readable, completed.is_full);
+        }
+        // What could not be read although every drive answers may be lost.
+        if !is_readable && taught.len() == drives && self.consider_loss(set, key).await? {
+            return Box::pin(self.settle_head(set, key)).await;
+        }
+        if is_full { Err(Error::Full { set }) } else { Ok(Settled::OnLiveDrives) }
+    }
+
+    /// Whether a write of these payloads would be acknowledged if only `drives` had its record and shards.
+    fn is_durable_on(&self, set: SetIndex, drives: DriveSet, payloads: &[Layout]) -> bool {
+        let is_durable = |layout: &Layout| {
+            let shards = drives.iter().filter(|drive| layout.shard_of(drive.0).is_some()).count();
+            shards >= shards_to_acknowledge_degraded(layout.data_shards, layout.parity_shards)
+        };
+        let mut here = payloads.iter().filter(|layout| layout.set == set.0);
+        drives.len() >= self.quorums(set).accept && here.all(is_durable)
+    }
+
+    /// Has nothing of a key left that may still be decided. Every voting drive has to say so: one alone may know
+    /// of it.
+    pub(crate) async fn end_pending(&self, set: SetIndex, key: &Key) -> Result<()> {
+        for _ in 0..ATTEMPTS {
+            let head = self.decide_head(set, key).await?;
+            let digests = self.digests(set, key).await;
+            let silent =
+                self.voting_drives(set).iter().filter(|drive| !digests.contains_key(drive));
+            let short_by = silent.count() as u32;
+            if short_by > 0 {
+                return Err(Error::Unavailable { set, action: "resolve pending writes", short_by });
+            }
+            if !self.end_vain_proposals(set, key, head.as_ref(), &digests).await? {
+                return Ok(());
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// Decides or abandons what was accepted above the head by too few. Answers whether there was anything.
+    async fn end_vain_proposals(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        head: Option<&(Slot, Record)>,
+        digests: &BTreeMap<DriveIndex, Digest>,
+    ) -> Result<bool> {
+        let above = digests
+            .values()
+            .flat_map(|digest| &digest.slots)
+            .filter(|state| head.is_none_or(|(slot, _)| state.slot > *slot))
+            .filter(|state| state.accepted.is_some())
+            .map(|state| state.slot)
+            .min();
+        let Some(slot) = above else { return Ok(false) };
+        let base =
+            head.map(|(slot, record)| Certificate { slot: *slot, operation: record.operation() });
+        self.decide_slot(set, key, slot, base).await.map(|_| true)
+    }
+
+    /// Gives every drive that answers the head's record and certificate, as read under the generation `seen`.
+    /// Returns those that have them.
+    async fn teach(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        slot: Slot,
+        record: &Record,
+        digests: &BTreeMap<DriveIndex, Digest>,
+        seen: u32,
+    ) -> BTreeSet<DriveIndex> {
+        let certificate = Certificate { slot, operation: record.operation() };
+        let lacking: Vec<DriveIndex> = digests
+            .iter()
+            .filter(|(_, digest)| !knows(digest, certificate))
+            .map(|(&drive, _)| drive)
+            .collect();
+        let mut knowing: BTreeSet<DriveIndex> = digests.keys().copied().collect();
+        if lacking.is_empty() {
+            return knowing;
+        }
+        let copy = self.copy_in_hand(set, record).await;
+        let epoch = self.map(set).epoch;
+        knowing.retain(|drive| !lacking.contains(drive));
+        if has_expired(seen, self.generation(set)) {
+            return knowing;
+        }
+        let requests = lacking
+            .into_iter()
+            .map(|drive| {
+                let copy = copy_for(record, drive, copy.as_ref());
+                let (key, record) = (key.clone(), record.clone());
+                (drive, Request::Learn { epoch, key, slot, record, copy })
+            })
+            .collect();
+        let mut replies = self.mailbox().send(set, requests);
+        let mut behind = false;
+        while let Some((drive, reply)) = replies.next().await {
+            match reply {
+                Reply::Accepted { .. } => drop(knowing.insert(drive)),
+                Reply::Refused { refusal: Refusal::NewEpoch(_), .. } => behind = true,
+                Reply::Refused { refusal: Refusal::OldEpoch(map), .. } => self.learn_map(set, *map),
+                _ => tracing::debug!(
+                    set = set.0,
+                    drive = drive.0,
+                    ?reply,
+                    "drive did not store the decided record"
+                ),
+            }
+        }
+        // The node of a drive that missed a map may not know of it either. It learns the next time.
+        if behind && let Err(error) = self.install(set, &self.map(set)).await {
+            tracing::debug!(set = set.0, %error, "map not installed yet");
+        }
+        knowing
+    }
+
+    /// The whole payload of a co-staged record, from any drive that has it.
+    pub(crate) async fn copy_in_hand(&self, set: SetIndex, record: &Record) -> Option<SmallShard> {
+        let layout = record.payloads().next().filter(Layout::is_co_staged)?;
+        if layout.set != set.0 {
+            return None;
+        }
+        let payload = layout.payload;
+        let requests = layout.order[..layout.shards()]
+            .iter()
+            .map(|&drive| (DriveIndex(drive), Request::ReadSmall { payload }))
+            .collect();
+        let mut replies = self.mailbox().send(set, requests);
+        while let Some((_, reply)) = replies.next().await {
+            if let Reply::Small(shard) = reply
+                && shard.is_copy_of(&layout)
+            {
+                return Some(shard);
+            }
+        }
+        None
+    }
+
+    /// Rebuilds the shards that drives lack.
+    pub(crate) async fn complete_shards(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        record: &Record,
+        payloads: &[Layout],
+        drives: &BTreeSet<DriveIndex>,
+    ) -> Completed {
+        let Missing { mut complete, shards } = self.missing_on(set, drives, payloads).await;
+        let (mut is_readable, mut is_full) = (true, false);
+        for (payload, lacking) in shards {
+            let layout = &payloads[payload];
+            for (drive, rebuilt) in rebuild_shards(self, key, record, layout, &lacking).await {
+                if let Err(error) = rebuilt {
+                    tracing::debug!(set = set.0, drive = drive.0, %error, "shard not rebuilt");
+                    complete.remove(&drive);
+                    is_readable &= !matches!(error, Error::Unreadable { .. });
+                    is_full |= matches!(error, Error::Full { .. });
+                }
+            }
+        }
+        Completed { drives: complete.into_iter().collect(), is_readable, is_full }
+    }
+
+    /// The payloads that `record` asks of drives: first its own, then those that its manifest lists.
+    pub(crate) async fn payloads_of(&self, key: &Key, record: &Record) -> Result<Vec<Layout>> {
+        let mut payloads: Vec<Layout> = match record.kind() {
+            Kind::Data | Kind::Moved => record.payloads().collect(),
+            Kind::Tombstone | Kind::Relocated | Kind::Lost | Kind::Marker | Kind::Removed => {
+                return Ok(Vec::new());
+            }
+        };
+        if record.form() == PayloadForm::Manifest {
+            payloads.extend(self.manifest(key, &record.payload(0)).await?);
+        }
+        Ok(payloads)
+    }
+
+    /// Asks drives which shards of the payloads they have.
+    async fn missing_on(
+        &self,
+        set: SetIndex,
+        drives: &BTreeSet<DriveIndex>,
+        payloads: &[Layout],
+    ) -> Missing {
+        let owed_to = |drive: DriveIndex| {
+            let here = payloads.iter().enumerate().filter(|(_, layout)| layout.set == set.0);
+            here.filter_map(move |(payload, layout)| Some((payload, layout.shard_of(drive.0)?)))
+        };
+        let (asked, content): (BTreeSet<DriveIndex>, BTreeSet<DriveIndex>) =
+            drives.iter().partition(|drive| owed_to(**drive).next().is_some());
+        let request = |&drive: &DriveIndex| {
+            let owed = owed_to(drive).map(|(payload, _)| payloads[payload].payload).collect();
+            (drive, Request::Holds { payloads: owed })
+        };
+        let mut missing = Missing { complete: content, shards: BTreeMap::new() };
+        let mut replies = self.mailbox().send(set, asked.iter().map(request).collect());
+        while let Some((drive, reply)) = replies.next().await {
+            let Reply::Holds(holds) = reply else { continue };
+            assert_eq!(holds.len(), owed_to(drive).count(), "one answer for each payload");
+            missing.complete.insert(drive);
+            for ((payload, shard), _) in owed_to(drive).zip(holds).filter(|(_, has)| !has) {
+                missing.shards.entry(payload).or_default().push((drive, shard));
+            }
+        }
+        missing
+    }
+
+    /// The payloads staged on `drive` that none of its records references.
+    pub async fn orphans(&self, set: SetIndex, drive: DriveIndex) -> Result<Vec<Orphan>> {
+        let mut orphans: Vec<Orphan> = Vec::new();
+        loop {
+            let after = orphans.last().map(|orphan| orphan.payload);
+            let request = Request::Orphans { after, limit: ORPHANS_PAGE };
+            let mut replies = self.mailbox().send(set, vec![(drive, request)]);
+            let Some((_, Reply::Orphans { entries, more })) = replies.next().await else {
+                return Err(Error::Unavailable {
+                    set,
+                    action: "list orphaned shards",
+                    short_by: 1,
+                });
+            };
+            orphans.extend(entries);
+            if !more {
+                return Ok(orphans);
+            }
+        }
+    }
+
+    /// Whether the payload of an apparently abandoned operation is still needed once its key is
+    /// settled.
+    pub async fn is_needed(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
+        match self.settle_key(set, &orphan.key).await {
+            // It may be orphans that take the room.
+            Err(Error::Full { .. }) => self.end_pending(set, &orphan.key).await?,
+            settled => settled.map(drop)?,
+        }
+        if self.needs_orphan(set, orphan).await? {
+            return Ok(true);
+        }
+        // Where the key has moved, what became of it is told there.
+        match self.moved_to(set, &orphan.key).await? {
+            Some(home) => self.needs_orphan(home, orphan).await,
+            None => Ok(false),
+        }
+    }
+
+    /// Whether a version of the orphan's object is lost, in which case it may have referenced the
+    /// orphan.
+    pub async fn may_be_of_lost(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
+        let key = &orphan.key;
+        let object = match key.space() {
+            Keyspace::Versions => archived_in(key).map(|(object, _)| object),
+            Keyspace::Uploads | Keyspace::Parts => object_key(key),
+            Keyspace::Objects | Keyspace::System => Some(key.clone()),
+        };
+        let Some(object) = object else { return Ok(false) };
+        let home = self.moved_to(set, key).await?.unwrap_or(set);
+        let read = self.read_key(home, &object).await?;
+        if read.head().is_some_and(|(_, record)| record.kind() == Kind::Lost) {
+            return Ok(true);
+        }
+        Ok(may_have_archives(read.head())
+            && !self.payloads_archived_among(home, &object, &BTreeSet::new()).await?.1)
+    }
+
+    /// Frees a payload that an abandoned operation staged on `drives`, unless its record turns out
+    /// to be decided. Returns the number of drives that no longer hold it. If the writer is still
+    /// active, its PUT fails, because the acknowledgement checks the shards again.
+    pub async fn free_orphan(
+        &self,
+        set: SetIndex,
+        drives: &[DriveIndex],
+        orphan: &Orphan,
+    ) -> Result<usize> {
+        if self.is_needed(set, orphan).await? {
+            return Ok(0);
+        }
+        let discard = |&drive| (drive, Request::Discard { payload: orphan.payload });
+        let mut replies = self.mailbox().send(set, drives.iter().map(discard).collect());
+        let mut freed = 0;
+        while let Some((_, reply)) = replies.next().await {
+            freed += usize::from(matches!(reply, Reply::Done));
+        }
+        Ok(freed)
+    }
+}
+
+impl Store {
+    /// Whether anything decided needs the payload: the head of the key under which it was staged, with
+    /// what its manifest lists; for what was staged in an upload also the upload itself, while it is
+    /// there, and the object that it made. Heads come before archives: versions go that way.
+    pub(crate) async fn needs_orphan(&self, set: SetIndex, orphan: &Orphan) -> Result<bool> {
+        let head = self.decide_head(set, &orphan.key).await?;
+        if let Some((_, record)) = &head
+            && (record.operation() == orphan.operation || self.lists(record, orphan).await?)
+        {
+            return Ok(true);
+        }
+        let space = orphan.key.space();
+        if space == Keyspace::Objects {
+            return self.archives_need(set, &orphan.key, head.as_ref(), orphan).await;
+        }
+        if let Some((object, _)) = archived_in(&orphan.key) {
+            return self.object_needs(set, &object, orphan).await;
+        }
+        if !matches!(space, Keyspace::Uploads | Keyspace::Parts) {
+            return Ok(false);
+        }
+        let Some(upload) = upload_key(&orphan.key) else { return Ok(false) };
+        if let Some((_, record)) = self.decide_head(set, &upload).await?
+            && let Some(upload) = Upload::of(&record)
+        {
+            match upload.state {
+                // A completion under way may have chosen a part that was overwritten since.
+                State::Open if space == Keyspace::Parts => return Ok(true),
+                State::Completing(record, _) if self.lists(&record, orphan).await? => {
+                    return Ok(true);
+                }
+                State::Open | State::Completing(..) | State::Completed(..) => {}
+            }
+        }
+        let Some(object) = object_key(&orphan.key) else { return Ok(false) };
+        self.object_needs(set, &object, orphan).await
+    }
+
+    /// Whether a version of the object needs the payload.
+    async fn object_needs(&self, set: SetIndex, object: &Key, orphan: &Orphan) -> Result<bool> {
+        let head = self.decide_head(set, object).await?;
+        if let Some((_, record)) = &head
+            && self.lists(record, orphan).await?
+        {
+            return Ok(true);
+        }
+        self.archives_need(set, object, head.as_ref(), orphan).await
+    }
+
+    /// Whether a version of the object needs the payload that is not the `head` of its key.
+    async fn archives_need(
+        &self,
+        set: SetIndex,
+        object: &Key,
+        head: Option<&(Slot, Record)>,
+        orphan: &Orphan,
+    ) -> Result<bool> {
+        if !may_have_archives(head) {
+            return Ok(false);
+        }
+        // A version that is lost needs nothing any more, whether as head or in its archive.
+        let (listed, _) =
+            self.payloads_archived_among(set, object, &[orphan.payload].into()).await?;
+        Ok(listed.contains(&orphan.payload))
+    }
+
+    async fn lists(&self, record: &Record, orphan: &Orphan) -> Result<bool> {
+        let listed = self.payloads_of(&orphan.key, record).await?;
+        Ok(listed.iter().any(|layout| layout.payload == orphan.payload))
+    }
+}
+
+/// Whether the drive holds the certified record, or one that came after it.
+fn knows(digest: &Digest, certificate: Certificate) -> bool {
+    digest.slots.iter().any(|slot| {
+        slot.certified
+            && (slot.slot > certificate.slot
+                || (slot.slot == certificate.slot
+                    && slot
+                        .accepted
+                        .as_ref()
+                        .is_some_and(|(_, held)| held.operation() == certificate.operation)))
+    })
+}

@@ -1,0 +1,267 @@
+//! Stores incoming replicas, which keep their source's version id and modification time.
+//!
+//! Invariants: a replica never replaces a version, and receiving one creates no pending
+//! replication. A duplicate is stored once. Deletions and changes of retention or legal hold follow
+//! the rules for a caller that cannot bypass retention.
+
+use basalt_engine::record::{
+    Annex, Fields, GivenId, Kind, Lineage, Protection, Record, Retention, RetentionMode,
+};
+use basalt_engine::request::Certificate;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex, Slot};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+
+use super::tab::Tab;
+use crate::api::{Condition, Deleted, Deletion, Put, Source, Tags, Written};
+use crate::delete::{Deleter, blank};
+use crate::error::{Error, Result};
+use crate::home::Home;
+use crate::key::head::KeyRead;
+use crate::key::register::Write;
+use crate::list::Range;
+use crate::metadata::{with_hold, with_tags};
+use crate::store::Store;
+use crate::version::annex::name_of;
+use crate::version::archive::Version;
+use crate::version::{
+    Removal, Which, archive_slot, archived_in, archives_of, generation_of, has_given_ids,
+};
+
+/// Races against other writers of the key that are lost before it is given up for now.
+const RACES_MAX: u32 = 64;
+const ID_IS_TAKEN: Error = Error::InvalidAnnex("another version of the key has that id");
+
+/// The attributes that a replica keeps from its source version.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Original {
+    pub id: GivenId,
+    pub modified_ms: u64,
+}
+
+impl Original {
+    pub(crate) fn stamp(self, fields: &mut Fields) {
+        fields.modified_ms = self.modified_ms;
+        fields.annex.given_id = Some(self.id);
+        Tab::replica().write(fields);
+    }
+}
+
+/// A metadata update from the source. Omitted fields are unchanged.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Amendment {
+    pub tags: Option<Tags>,
+    pub retention: Option<Retention>,
+    pub is_held: Option<bool>,
+}
+
+impl Amendment {
+    /// A retention that binds gives way to one that is as long and as strict. Another one may be this store's own, and is no
+    /// reason to refuse what else is said.
+    fn protection(&self, from: Protection, now_ms: u64) -> Protection {
+        let binding = from.retention.filter(|from| now_ms < from.until_ms);
+        let is_taken = |to: &Retention| {
+            binding.is_none_or(|from| {
+                from.until_ms <= to.until_ms
+                    && (from.mode == to.mode || to.mode == RetentionMode::Compliance)
+            })
+        };
+        let retention = self.retention.filter(is_taken).or(from.retention);
+        Protection { retention, is_held: self.is_held.unwrap_or(from.is_held) }
+    }
+}
+
+impl Store {
+    /// As [`Self::put_annexed`]. Returns `None` if the replica exists; the body may then be unread.
+    pub async fn put_replica(
+        &self,
+        put: Put,
+        annex: Annex,
+        original: Original,
+        body: &mut impl Source,
+    ) -> Result<Option<Written>> {
+        let (bucket, key, size) = (put.bucket.clone(), put.key.clone(), put.size);
+        let name = name_of(original.id)?;
+        let is_there = async || match self.head(&bucket, &key, Some(name)).await {
+            Ok(info) if info.size == size => Ok(true),
+            Ok(_) | Err(Error::IsMarker { .. }) => Err(ID_IS_TAKEN),
+            Err(Error::NoSuchVersion) => Ok(false),
+            Err(error) => Err(error),
+        };
+        let annex = Annex { given_id: Some(original.id), ..annex };
+        let written = match is_there().await? {
+            true => None,
+            false => match self.put_version(put, annex, Some(original), body).await {
+                Err(Error::PreconditionFailed) if is_there().await? => None,
+                written => Some(written?),
+            },
+        };
+        self.make_latest_current(&bucket, &key).await?;
+        Ok(written)
+    }
+
+    /// The version that an upload was to become, if it has come otherwise and the head that was `read` knows it.
+    pub(crate) async fn twin_of_upload(
+        &self,
+        (set, key): (SetIndex, &Key),
+        read: &KeyRead,
+        attributes: Bytes,
+        size: u64,
+    ) -> Result<Option<(Slot, Record)>> {
+        let Some(id) = Tab::of(attributes).id_to_be else { return Ok(None) };
+        match self.version_named(set, key, read, name_of(id)?, false).await? {
+            None => Ok(None),
+            Some(twin) if twin.record.kind() == Kind::Data && twin.record.size() == size => {
+                Ok(Some((read.slot(), twin.record)))
+            }
+            Some(_) => Err(ID_IS_TAKEN),
+        }
+    }
+
+    pub async fn put_marker_replica(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        original: Original,
+    ) -> Result<Deleted> {
+        let (found, name) = (self.bucket(bucket).await?, name_of(original.id)?);
+        let object = Key::new(Keyspace::Objects, found.incarnation, key);
+        let versioning = found.versioning_of(key);
+        let mark = async |home: Home| {
+            let operation = OperationId(self.runtime().random_u128());
+            let mut fields = blank(Kind::Marker, operation, 0).fields();
+            original.stamp(&mut fields);
+            home.admit_annex(home.place.set, &fields.annex, versioning).await?;
+            let before = home.read_key(home.place.set, &object).await?;
+            let marker = Record::encode(&fields);
+            let write = Write::staged(object.clone(), marker, Condition::None, &before, None);
+            home.write_key(home.place.set, write.in_bucket(versioning)).await
+        };
+        let was_there = match self.at_home_to_write(bucket, key, mark).await {
+            Err(Error::PreconditionFailed) => match self.head(bucket, key, Some(name)).await {
+                Err(Error::IsMarker { .. }) => true,
+                other => return other.and(Err(ID_IS_TAKEN)),
+            },
+            marked => marked.map(|()| false)?,
+        };
+        self.make_latest_current(bucket, key).await?;
+        Ok(Deleted { version: Some(name), marker: true, was_absent: was_there })
+    }
+
+    /// Applies a replicated version deletion.
+    pub async fn remove_replica(&self, bucket: &str, deletion: &Deletion) -> Result<Deleted> {
+        let found = self.bucket(bucket).await?;
+        let deleted = self.delete_in(&found, deletion, Deleter::OtherStore).await?;
+        self.make_latest_current(bucket, &deletion.key).await?;
+        Ok(deleted)
+    }
+
+    pub async fn amend(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        id: GivenId,
+        amendment: &Amendment,
+    ) -> Result<()> {
+        let name = name_of(id)?;
+        let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
+        let change = |fields: &mut Fields| {
+            if let Some(tags) = &amendment.tags {
+                fields.metadata = with_tags(fields.metadata.clone(), tags)?;
+            }
+            if let Some(is_held) = amendment.is_held {
+                fields.metadata = with_hold(fields.metadata.clone(), is_held);
+            }
+            fields.annex.protection =
+                amendment.protection(fields.annex.protection, self.runtime().wall().0);
+            Ok(())
+        };
+        let amend = async |home: Home| {
+            home.describe_anew(&object, true, Some(name), change).await?;
+            home.fence_removals(home.place.set, &object, name).await
+        };
+        self.at_home_to_write(bucket, key, amend).await
+    }
+
+    /// Replicas come in any order. Where one is current and another version of the key has a later time, the latest
+    /// becomes current.
+    pub async fn make_latest_current(&self, bucket: &str, key: &Bytes) -> Result<()> {
+        let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
+        self.at_home_to_write(bucket, key, async |home: Home| home.reorder(&object).await).await
+    }
+}
+
+impl Home {
+    /// As [`Store::make_latest_current`].
+    pub(crate) async fn reorder(&self, key: &Key) -> Result<()> {
+        for _ in 0..RACES_MAX {
+            let read = self.read_key(self.place.set, key).await?;
+            let Some(latest) = self.later_than_current(key, &read).await? else { return Ok(()) };
+            match self.make_current(key, &read, latest).await {
+                Err(Error::Busy) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    async fn later_than_current(&self, key: &Key, read: &KeyRead) -> Result<Option<Which>> {
+        let set = self.place.set;
+        let is_replica = |version: &Version| Tab::of(version.record.metadata()).is_replica;
+        let current = self.current_version(set, key, read, false).await?;
+        let Some(current) = current.filter(|one| is_replica(one) && read.slot().sequence > 1)
+        else {
+            return Ok(None);
+        };
+        let removed = read.head().and_then(|(_, record)| Removal::of(record));
+        let (mut latest, mut latest_ms) = (None, current.record.modified_ms());
+        let head = read.head().expect("a version is current");
+        if let Some(cached) = self.cached_archives(set, key, head).await? {
+            let alive = async |which: Which| match removed.is_some_and(|one| one.which == which) {
+                true => Ok(None),
+                false => self.archived_version(set, key, current.generation, which, false).await,
+            };
+            if let Some(null) = alive(Which::Null).await?
+                && null.record.modified_ms() > latest_ms
+            {
+                (latest, latest_ms) = (Some(Which::Null), null.record.modified_ms());
+            }
+            let mut bound = None;
+            loop {
+                bound = cached.borrow().latest_before(bound).filter(|(ms, _)| *ms > latest_ms);
+                let Some((ms, slot)) = bound else { return Ok(latest) };
+                if alive(Which::Of(slot)).await?.is_some() {
+                    return Ok(Some(Which::Of(slot)));
+                }
+                cached.borrow_mut().note_removed((ms, slot));
+            }
+        }
+        self.take_over_all(set, &archives_of(key)).await?;
+        let mut archives = Range::all(set, archives_of(key)).with_markers().with_seals();
+        while let Some((archive, _, record)) = archives.next_slot(self).await? {
+            let Some((_, which)) = archived_in(&archive) else { continue };
+            if record.modified_ms() > latest_ms
+                && generation_of(&archive) == current.generation
+                && removed.is_none_or(|removal| removal.which != which)
+            {
+                (latest, latest_ms) = (Some(which), record.modified_ms());
+            }
+        }
+        Ok(latest)
+    }
+
+    /// By a removal of nothing: of the version of its own slot. Fails as [`Error::Busy`] where another write has that.
+    async fn make_current(&self, key: &Key, read: &KeyRead, which: Which) -> Result<()> {
+        let (set, slot) = (self.place.set, read.next_slot(key));
+        self.make_way(set, key, read, false).await?;
+        let operation = OperationId(self.runtime().random_u128());
+        let at = Certificate { slot: archive_slot(slot), operation };
+        let removal = Removal { which: Which::Of(slot), at, current: Some(which) };
+        let has_given_ids = read.head().is_some_and(|(_, head)| has_given_ids(head));
+        let record = blank(Kind::Removed, operation, self.runtime().wall().0)
+            .with_metadata(removal.encode())
+            .with_lineage(Some(Lineage { has_given_ids, ..Lineage::default() }));
+        self.write_key(set, Write::shared(key.clone(), record, read)).await
+    }
+}

@@ -1,0 +1,160 @@
+use basalt_engine::units::OperationId;
+
+use super::Expiration::{AllVersionsDays, DateMs, Days, LoneMarker};
+use super::*;
+use crate::version::VersionName;
+
+const NOW_MS: u64 = 1000 * DAY_MS;
+
+fn enabled() -> Rule {
+    Rule { is_enabled: true, ..Rule::default() }
+}
+
+fn expiring(expiration: Expiration) -> Rule {
+    Rule { expiration: Some(expiration), ..enabled() }
+}
+
+fn noncurrent(days: u32, newer: u32) -> Rule {
+    Rule { noncurrent: Some(Noncurrent { days, newer }), ..enabled() }
+}
+
+/// Versions of one key, each an object, a marker, protected, lost or on a tier, in capitals if current, with its age in days.
+/// Answers the first letter of the standing in which each is due, or L where it is leaving.
+fn judged(rule: Rule, versions: &str) -> String {
+    let (rules, mut succession, mut dues) = (Rules(vec![rule]), Succession::default(), Vec::new());
+    for (place, word) in (0..).zip(versions.split(' ')) {
+        let seen = Seen {
+            key: "key".into(),
+            name: VersionName::Null,
+            operation: OperationId(place),
+            modified_ms: NOW_MS - word[1..].parse::<u64>().unwrap() * DAY_MS,
+            size: (!word.starts_with(['m', 'M'])).then_some(1),
+            tags: Tags::new(),
+            is_current: word.starts_with(char::is_uppercase),
+            is_protected: word.starts_with(['p', 'P']),
+            is_lost: word.starts_with(['l', 'L']),
+            is_on_tier: word.starts_with(['t', 'T']),
+        };
+        dues.extend(succession.see(&rules, seen, NOW_MS));
+    }
+    let mut letters = vec!['-'; versions.split(' ').count()];
+    for due in dues.into_iter().chain(succession.end()) {
+        letters[due.operation.0 as usize] = format!("{:?}", due.standing).remove(0);
+    }
+    for leaving in succession.take_leaving() {
+        letters[leaving.operation.0 as usize] = 'L';
+    }
+    letters.into_iter().collect()
+}
+
+#[test]
+fn what_is_due_of_a_key() {
+    let deleted = || Rule { deleted_days: Some(3), ..enabled() };
+    for (rule, versions, expected) in [
+        (expiring(Days(3)), "O3 o9", "--"),
+        (expiring(Days(3)), "O4 o9", "C-"),
+        (expiring(Days(3)), "P4", "C"),
+        (expiring(Days(3)), "M3", "-"),
+        (expiring(Days(3)), "M4", "A"),
+        (expiring(Days(3)), "M4 o9", "--"),
+        (expiring(Days(u32::MAX)), "O999", "-"),
+        (Rule { is_enabled: false, ..expiring(Days(3)) }, "O9", "-"),
+        (expiring(DateMs(NOW_MS)), "O0 o9", "C-"),
+        (expiring(DateMs(NOW_MS + 1)), "O9", "-"),
+        (expiring(LoneMarker(true)), "M0", "A"),
+        (expiring(LoneMarker(true)), "M9 o9", "--"),
+        (expiring(LoneMarker(true)), "O9", "-"),
+        (expiring(LoneMarker(false)), "M9", "-"),
+        (expiring(AllVersionsDays(3)), "O4 m5 o6", "AUU"),
+        (expiring(AllVersionsDays(3)), "O3 o9", "--"),
+        (expiring(AllVersionsDays(3)), "M4 o9", "--"),
+        (expiring(AllVersionsDays(3)), "O4 p5 o6", "--U"),
+        (expiring(AllVersionsDays(3)), "P4", "-"),
+        (deleted(), "M4 o5", "AU"),
+        (deleted(), "M3 o9", "--"),
+        (deleted(), "O9 m9 o9", "---"),
+        (noncurrent(3, 0), "O3 o90 m91 o92", "--BB"),
+        (noncurrent(3, 0), "O9 o1", "--"),
+        (noncurrent(3, 0), "O9 p9 o9", "--B"),
+        (noncurrent(0, 2), "O0 o0 o0 o0 o0", "---BB"),
+        (noncurrent(3, 0), "L9 o9", "--"),
+        (noncurrent(3, 1), "O9 l9 o9 o9", "---B"),
+        (noncurrent(3, 1), "O9 o9 o9", "--B"),
+        (noncurrent(3, 1), "O1 o2 o4 o5", "---B"),
+        (Rule { expiration: Some(LoneMarker(true)), ..noncurrent(3, 0) }, "M4 o5", "AB"),
+        // Replicas that came after a newer version.
+        (noncurrent(3, 0), "O1 o9 o8", "---"),
+        (noncurrent(3, 0), "o9 O1 o8", "---"),
+        // A listing that has missed the current version, and one that begins a key again.
+        (noncurrent(3, 0), "o9 o9", "--"),
+        (noncurrent(0, 1), "O9 o9 O9 o9", "----"),
+    ] {
+        assert_eq!(judged(rule.clone(), versions), expected, "{versions} by {rule:?}");
+    }
+}
+
+#[test]
+fn all_of_a_filter_has_to_hold() {
+    let tags = |pairs: &str| -> Tags {
+        let pairs = pairs.split(' ').filter_map(|pair| pair.split_once('='));
+        pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    };
+    let (prefix, larger_than, smaller_than) = ("logs/".to_owned(), Some(4), Some(6));
+    let filter = Filter { prefix, tags: tags("a=1 b="), larger_than, smaller_than, is_bare: false };
+    for (key, size, pairs, holds) in [
+        ("logs/x", Some(5), "c=3 b= a=1", true),
+        ("logs", Some(5), "a=1 b=", false),
+        ("logs/x", Some(4), "a=1 b=", false),
+        ("logs/x", Some(6), "a=1 b=", false),
+        ("logs/x", Some(5), "a=1", false),
+        ("logs/x", Some(5), "a=1 b=2", false),
+        ("logs/x", None, "", false),
+    ] {
+        assert_eq!(
+            filter.holds(key.as_bytes(), size, &tags(pairs)),
+            holds,
+            "{key} {size:?} {pairs}"
+        );
+    }
+}
+
+#[test]
+fn stored_rules_are_read_as_they_were_written_or_not_at_all() {
+    let stored = r#"[{"id":"","is_enabled":true,"expiration":{"all_versions_days":1},
+        "filter":{"prefix":"","tags":[],"larger_than":null,"smaller_than":null,"is_bare":false},
+        "noncurrent":{"days":2,"newer":3},"deleted_days":null,"upload_days":null}]"#;
+    let rule = Rule { expiration: Some(AllVersionsDays(1)), ..noncurrent(2, 3) };
+    assert_eq!(serde_json::from_str::<Rules>(stored).unwrap(), Rules(vec![rule]));
+    assert!(serde_json::from_str::<Rules>(&stored.replace("larger", "older")).is_err());
+}
+
+#[test]
+fn what_is_to_go_to_a_tier() {
+    let tier = || "COLD".to_owned();
+    let at = |when| Rule { transition: Some(Transition { when, tier: tier() }), ..enabled() };
+    let behind = |days, newer| {
+        let transition = NoncurrentTransition { days, newer, tier: tier() };
+        Rule { noncurrent_transition: Some(transition), ..enabled() }
+    };
+    for (rule, versions, expected) in [
+        (at(When::Days(0)), "O0 o9", "L-"),
+        (at(When::Days(3)), "O3", "-"),
+        (at(When::Days(3)), "P4", "L"),
+        (at(When::Days(0)), "T4", "-"),
+        (at(When::Days(0)), "M4 o9", "--"),
+        (at(When::Days(0)), "L4", "-"),
+        (at(When::DateMs(NOW_MS)), "O0", "L"),
+        (at(When::DateMs(NOW_MS + DAY_MS)), "O9", "-"),
+        (Rule { expiration: Some(Days(3)), ..at(When::Days(1)) }, "O4", "C"),
+        (behind(0, 0), "O0 o1 m2 t3 o4", "-L--L"),
+        (behind(3, 0), "O3 o4 o9", "--L"),
+        (behind(0, 1), "O0 o1 o2", "--L"),
+        (
+            Rule { noncurrent: Some(Noncurrent { days: 3, newer: 0 }), ..behind(0, 0) },
+            "O0 o4 o9",
+            "-LB",
+        ),
+    ] {
+        assert_eq!(judged(rule.clone(), versions), expected, "{versions} by {rule:?}");
+    }
+}

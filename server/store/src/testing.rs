@@ -1,0 +1,281 @@
+//! A store over simulated drives, for tests of the object layer and the layers above it.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use basalt_engine::Error;
+use basalt_engine::drive::{Drive, Format};
+use basalt_engine::record::{Fields, Kind, Record};
+use basalt_engine::request::{Member, Reply, Request, SetMap};
+use basalt_engine::seam::{Clock, Spawn};
+use basalt_engine::sim::{SimDisk, SimRuntime, SimStorage, Simulation, WallSkew};
+use basalt_engine::superblock::SetCount;
+use basalt_engine::units::{
+    BLOCK_BYTES, BlockCount, DeploymentId, DriveId, DriveIndex, Epoch, SetIndex,
+};
+use basalt_net::mailbox::{Mailbox, Replies};
+use basalt_net::node::NodeIndex;
+
+use crate::repair::lost::LOST_AFTER;
+use crate::store::{ClassParity, Deployment, Store};
+use crate::upload::multipart::PART_BYTES_MIN;
+
+pub const DRIVES: u8 = 4;
+const DEPLOYMENT: DeploymentId = DeploymentId(7);
+/// The wall clock of a simulation begins here.
+pub const WALL_START_MS: i64 = 1_700_000_000_000;
+
+type TestDrive = Rc<Drive<SimRuntime, SimStorage>>;
+
+/// Hands requests straight to the drives of all sets, which are numbered through; those that are off do not answer.
+#[derive(Clone)]
+pub struct TestMailbox {
+    runtime: SimRuntime,
+    pub drives: Rc<Vec<TestDrive>>,
+    pub off: Rc<RefCell<Vec<DriveIndex>>>,
+    /// The one that gives back other bytes than it was given.
+    pub(crate) wrong: Rc<Cell<Option<DriveIndex>>>,
+    /// The longest that a request is on its way.
+    pub way: Rc<Cell<Duration>>,
+    /// Pages of listings that drives were asked for.
+    pub pages: Rc<Cell<usize>>,
+}
+
+impl Store {
+    /// The mailbox of a store that [`TestStore`] created.
+    pub fn test_mailbox(&self) -> &TestMailbox {
+        (self.mailbox() as &dyn Any).downcast_ref().expect("the store of a test")
+    }
+
+    pub fn sim_runtime(&self) -> &SimRuntime {
+        &self.test_mailbox().runtime
+    }
+}
+
+impl Mailbox for TestMailbox {
+    fn drive_count(&self, _set: SetIndex) -> usize {
+        DRIVES.into()
+    }
+
+    fn away(&self, _set: SetIndex, _drive: DriveIndex) -> Option<NodeIndex> {
+        None
+    }
+
+    fn send(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
+        let (sender, replies) = Replies::expect(requests.len());
+        for (index, request) in requests {
+            let number = DriveIndex(set.0 as u8 * DRIVES + index.0);
+            self.pages.update(|pages| pages + usize::from(matches!(request, Request::List(_))));
+            let drive = Rc::clone(&self.drives[usize::from(number.0)]);
+            let is_off = self.off.borrow().contains(&number);
+            let is_wrong = self.wrong.get() == Some(number);
+            let sender = sender.clone();
+            let (runtime, way) = (self.runtime.clone(), self.way.get());
+            self.runtime.spawn(async move {
+                if way > Duration::ZERO {
+                    runtime.sleep(runtime.delay(Duration::ZERO..way)).await;
+                }
+                let reply = match is_off {
+                    true => Reply::Failed(Error::Unavailable { reason: "switched off" }),
+                    false => drive.handle(request).await,
+                };
+                let reply = match reply {
+                    Reply::Run(mut read) if is_wrong => {
+                        let at = read.data_start_blocks as usize * BLOCK_BYTES;
+                        read.buffer[at] ^= 1;
+                        Reply::Run(read)
+                    }
+                    reply => reply,
+                };
+                sender.send(index, reply);
+            });
+        }
+        replies
+    }
+
+    /// There is nobody to wait for: drives are switched on by the tests alone.
+    fn insist(&self, set: SetIndex, requests: Vec<(DriveIndex, Request)>) -> Replies {
+        self.send(set, requests)
+    }
+}
+
+/// Four drives, and a store that uses them.
+pub struct TestStore {
+    pub simulation: Simulation,
+    pub runtime: SimRuntime,
+    pub mailbox: TestMailbox,
+    pub store: Store,
+    deployment: Deployment,
+}
+
+impl TestStore {
+    /// A store whose wall clock starts at `now_ms`.
+    pub fn new(seed: u64, now_ms: i64) -> Self {
+        Self::with_parts(seed, now_ms, PART_BYTES_MIN)
+    }
+
+    /// As [`Self::new`], with parts that may be as short as that.
+    pub fn with_parts(seed: u64, now_ms: i64, part_bytes_min: u64) -> Self {
+        Self::with_drives(seed, now_ms, part_bytes_min, BlockCount(1 << 18))
+    }
+
+    /// As [`Self::with_parts`], on drives of that length.
+    pub fn with_drives(seed: u64, now_ms: i64, part_bytes_min: u64, length: BlockCount) -> Self {
+        Self::of_sets(seed, now_ms, part_bytes_min, length, (1, 1), DEPLOYMENT)
+    }
+
+    /// As [`Self::new`], with a deployment that is unique to the seed.
+    pub fn apart(seed: u64, now_ms: i64) -> Self {
+        let id = DeploymentId(seed.into());
+        Self::of_sets(seed, now_ms, PART_BYTES_MIN, BlockCount(1 << 18), (1, 1), id)
+    }
+
+    /// Two initial sets, and an added set to which nothing has moved yet.
+    pub fn grown(seed: u64) -> Self {
+        Self::of_sets(seed, WALL_START_MS, PART_BYTES_MIN, BlockCount(1 << 18), (2, 3), DEPLOYMENT)
+            .upgraded()
+    }
+
+    fn of_sets(
+        seed: u64,
+        now_ms: i64,
+        part_bytes_min: u64,
+        length: BlockCount,
+        (founded_sets, sets): (u16, u8),
+        id: DeploymentId,
+    ) -> Self {
+        let simulation = Simulation::new(seed);
+        let runtime = simulation.group();
+        runtime.set_wall(WallSkew { offset_ms: now_ms - WALL_START_MS, drift_ppm: 0 });
+        let member = |number| Member { drive: DriveId(u128::from(number) + 1), voting: true };
+        let members = |set: u8| (set * DRIVES..(set + 1) * DRIVES).map(member).collect();
+        let map = |set| SetMap { epoch: Epoch(1), generation: 0, drives: members(set) };
+        let maps: Vec<SetMap> = (0..sets).map(map).collect();
+        let (formatting, formed_maps) = (runtime.clone(), maps.clone());
+        let drives = simulation.block_on(&runtime, async move {
+            let mut drives = Vec::new();
+            for number in 0..sets * DRIVES {
+                let disk = SimDisk::new(seed ^ u64::from(number), length);
+                drives.push(form(&formatting, &disk, number, &formed_maps, id).await);
+            }
+            drives
+        });
+        let mailbox = TestMailbox {
+            runtime: runtime.clone(),
+            drives: Rc::new(drives),
+            off: Rc::new(RefCell::new(Vec::new())),
+            wrong: Rc::default(),
+            way: Rc::default(),
+            pages: Rc::default(),
+        };
+        let parity = ClassParity { standard: 2, reduced_redundancy: 1 };
+        let deployment = Deployment {
+            id,
+            founded_sets,
+            maps,
+            parity: vec![parity; sets.into()],
+            part_bytes_min,
+            lost_after: LOST_AFTER,
+            admitted_bytes_max: 64 << 20,
+        };
+        let store = Store::new(mailbox.clone(), runtime.clone(), deployment.clone());
+        Self { simulation, runtime, mailbox, store, deployment }
+    }
+
+    /// A store over the same drives that knows the maps which this one knows now, and nothing else.
+    pub(crate) fn other_core(&self) -> Store {
+        self.core_over(self.mailbox.clone())
+    }
+
+    /// As [`Self::other_core`], whose requests alone take up to `way` to reach the drives.
+    pub(crate) fn distant_core(&self, way: Duration) -> Store {
+        self.core_over(TestMailbox { way: Rc::new(Cell::new(way)), ..self.mailbox.clone() })
+    }
+
+    fn core_over(&self, mailbox: TestMailbox) -> Store {
+        let maps = self.store.sets().map(|set| self.store.map(set)).collect();
+        let deployment = Deployment { maps, ..self.deployment.clone() };
+        Store::new(mailbox, self.runtime.clone(), deployment)
+    }
+
+    /// The store after every node is known to run this release.
+    pub fn upgraded(self) -> Self {
+        for set in self.store.sets() {
+            let store = self.store.clone();
+            let begin = async move { store.begin_generations(set).await };
+            self.simulation.block_on(&self.runtime, begin).expect("all drives answer");
+        }
+        self
+    }
+}
+
+async fn form(
+    runtime: &SimRuntime,
+    disk: &SimDisk,
+    number: u8,
+    maps: &[SetMap],
+    deployment: DeploymentId,
+) -> TestDrive {
+    let (set, position) = (number / DRIVES, number % DRIVES);
+    let map = &maps[usize::from(set)];
+    let format = Format {
+        drive: map.drives[usize::from(position)].drive,
+        deployment,
+        set: SetIndex(set.into()),
+        position,
+        sets: SetCount::default(),
+        map: map.clone(),
+        journal_blocks: None,
+        segment_blocks: None,
+    };
+    Drive::format(runtime, &disk.open(runtime), &format).await.expect("formatted");
+    let drive = Drive::open(runtime.clone(), disk.open(runtime)).await.expect("opened");
+    drive.mark_formed().await.expect("formed");
+    drive
+}
+
+/// A record without payload.
+pub fn bare_record(store: &Store, kind: Kind) -> Record {
+    Record::encode(&Fields { kind, ..store.tombstone().fields() })
+}
+
+/// Settles every key that any drive knows, twice, since settling one may change another.
+pub async fn settle_all(store: &Store) {
+    let set = SetIndex(0);
+    for _ in 0..2 {
+        let mut keys = std::collections::BTreeSet::new();
+        for drive in 0..DRIVES {
+            let request = Request::Scan { after: None, limit: 10_000 };
+            let mut replies = store.mailbox().send(set, vec![(DriveIndex(drive), request)]);
+            if let Some((_, Reply::Scanned { entries, more })) = replies.next().await {
+                assert!(!more, "a small world");
+                keys.extend(entries.into_iter().map(|entry| entry.key));
+            }
+        }
+        for key in keys {
+            store.settle_key(set, &key).await.expect("it settles");
+        }
+    }
+}
+
+/// Frees every orphan that nothing needs, however young.
+pub async fn free_orphans(store: &Store) {
+    let set = SetIndex(0);
+    for drive in (0..DRIVES).map(DriveIndex) {
+        for orphan in store.orphans(set, drive).await.expect("it tells") {
+            store.free_orphan(set, &[drive], &orphan).await.expect("it is freed or needed");
+        }
+    }
+}
+
+/// The payloads of an object as they are on the drives.
+pub async fn stored(store: &Store, bucket: &str, key: &bytes::Bytes) -> Vec<u8> {
+    let object = store.object(bucket, key, None, false).await.expect("it is there");
+    let mut stored = Vec::new();
+    for layout in store.parts_payloads(&object.key, &object.record).await.expect("all is well") {
+        stored.extend(store.whole_payload(&object.key, &layout).await.expect("all is well"));
+    }
+    stored
+}

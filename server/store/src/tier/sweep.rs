@@ -1,0 +1,201 @@
+//! Scans tier references page by page, deleting unneeded tier chunks and counting the rest.
+//!
+//! Invariant: chunks are deleted only after a read of the version's key finds neither their stub
+//! nor their source record. A transition can only follow that record, so no version will ever need
+//! them.
+
+use std::collections::BTreeMap;
+
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::units::{Key, Keyspace};
+use basalt_net::mailbox::Mailbox;
+use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use serde::{Deserialize, Serialize};
+
+use super::Trip;
+use super::outages::Outages;
+use super::receipt::{self, Receipt};
+use super::stub::Stub;
+use crate::error::{Error, Result};
+use crate::home::Home;
+use crate::set_aside::SetAside;
+use crate::store::{Known, Store};
+use crate::value::Values;
+
+const JOB: &str = "tier sweep";
+const PAGE: usize = 32;
+const REMOVALS_IN_FLIGHT: usize = 4;
+/// The value with what the last whole sweep has counted.
+const USAGE: &str = "tier-usage/all";
+
+/// The usage of a tier.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct TierUsage {
+    pub bytes: u64,
+    pub versions: u64,
+    /// Those that are the newest of their keys.
+    pub objects: u64,
+}
+
+pub struct Sweep {
+    store: Store,
+    receipts: Values,
+    usage: BTreeMap<String, TierUsage>,
+    outages: Outages,
+}
+
+enum Need {
+    /// Of a version of that size, which may be the head of its key.
+    Held {
+        bytes: u64,
+        is_head: bool,
+    },
+    /// The transition has not come to its end.
+    Open,
+    None,
+}
+
+impl Sweep {
+    /// Starts a sweep. Returns `None` if there is nothing to sweep or recount.
+    pub async fn begin(store: &Store) -> Result<Option<Self>> {
+        let has_receipts = Self::of_all(store).receipts.next(store).await?.is_some();
+        let is_due = has_receipts || !store.tier_usage().await?.is_empty();
+        Ok(is_due.then(|| Self::of_all(store)))
+    }
+
+    fn of_all(store: &Store) -> Self {
+        let sweep = Self::of(store, receipt::FOLDER);
+        Self { receipts: sweep.receipts.setting_aside(&SetAside::new(JOB)), ..sweep }
+    }
+
+    fn of(store: &Store, folder: &str) -> Self {
+        let (usage, outages) = Default::default();
+        Self { store: store.clone(), receipts: store.each_value(folder), usage, outages }
+    }
+
+    /// Processes one page and returns whether it was the last. The sweep must not be used after an
+    /// error.
+    pub async fn step(&mut self) -> Result<bool> {
+        let mut page = Vec::new();
+        while page.len() < PAGE
+            && let Some((_, bytes)) = self.receipts.next(&self.store).await?
+        {
+            page.extend(Receipt::decode(bytes));
+        }
+        let outcomes = join_all(page.iter().map(|receipt| self.see_to(receipt))).await;
+        for (Receipt { stub, bucket, key, .. }, outcome) in page.iter().zip(outcomes) {
+            match outcome {
+                Ok(Need::Held { bytes, is_head }) => {
+                    let usage = self.usage.entry(stub.tier.clone()).or_default();
+                    usage.bytes += bytes;
+                    usage.versions += 1;
+                    usage.objects += u64::from(is_head);
+                }
+                Ok(Need::Open) => {}
+                Ok(Need::None) => self.outages.note_success(&stub.tier),
+                Err(error) if self.outages.is_of_one_item(&self.store, &error).await => {
+                    self.store.set_aside(JOB, (bucket, key), &error);
+                }
+                Err(Error::Tier { tier, reason }) => {
+                    if self.outages.note_down(&tier) {
+                        tracing::warn!(
+                            tier,
+                            reason,
+                            "could not remove deleted data from a tier; the next sweep retries"
+                        );
+                    }
+                }
+                Err(error) => self.store.set_aside(JOB, (bucket, key), &error),
+            }
+        }
+        if page.len() == PAGE {
+            return Ok(false);
+        }
+        let before = self.store.value_to_change(USAGE).await?;
+        let counted = serde_json::to_vec(&self.usage).expect("texts and numbers");
+        let counted = (!self.usage.is_empty()).then(|| counted.into());
+        if before.bytes != counted {
+            self.store.change_value(before, counted).await?;
+        }
+        Ok(true)
+    }
+
+    async fn see_to(&self, receipt: &Receipt) -> Result<Need> {
+        let (store, stub) = (&self.store, &receipt.stub);
+        store.require_current(store.place(&receipt.bucket, &receipt.key).set).await?;
+        let mut need = store.need_of(receipt).await?;
+        if matches!(need, Need::Open) && !store.is_ruled_to(&receipt.bucket, &stub.tier).await? {
+            store.end_transition(receipt).await?;
+            need = store.need_of(receipt).await?;
+        }
+        if matches!(need, Need::None) && !self.outages.is_down(&stub.tier) {
+            // It stays where an attempt writes it anew from now on: that may have sent more.
+            let before = store.value_to_change(&receipt::name_of(&stub.tier, stub.id)).await?;
+            let names =
+                (0..stub.parcels()).map(|number| stub.parcel_name(store.deployment(), number));
+            let removals = names.map(|name| store.trip(&stub.tier, Trip::Remove { name }));
+            let removals = stream::iter(removals).buffer_unordered(REMOVALS_IN_FLIGHT);
+            removals.try_for_each(async |_| Ok(())).await?;
+            store.change_value(before, None).await?;
+        }
+        Ok(need)
+    }
+}
+
+impl Store {
+    /// The usage of each non-empty tier by name, as of the last sweep.
+    pub async fn tier_usage(&self) -> Result<BTreeMap<String, TierUsage>> {
+        let counted = self.value(USAGE).await?;
+        Ok(counted.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
+    }
+
+    /// Whether any version is on the tier or in transition to it. Deletes unneeded tier chunks
+    /// first.
+    pub async fn needs_tier(&self, tier: &str) -> Result<bool> {
+        let mut sweep = Sweep::of(self, &receipt::folder_of(tier));
+        while let Some((_, bytes)) = sweep.receipts.next(self).await? {
+            let Some(receipt) = Receipt::decode(bytes) else { return Ok(true) };
+            if !matches!(sweep.see_to(&receipt).await?, Need::None) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The bucket's register has no say: the key itself is read.
+    async fn need_of(&self, receipt: &Receipt) -> Result<Need> {
+        let Receipt { stub, incarnation, bucket, version, key } = receipt;
+        let known = Known { incarnation: *incarnation, keeps_versions: true, rules: None };
+        let object = match self.object_in(bucket, known, key, Some(*version), false).await {
+            Err(Error::NoSuchVersion | Error::IsMarker { .. }) => return Ok(Need::None),
+            found => found?,
+        };
+        Ok(match Stub::of(&object.record.annex()) {
+            Some((own, _)) if (&own.tier, own.id) == (&stub.tier, stub.id) => Need::Held {
+                bytes: object.record.size(),
+                is_head: object.key.space() == Keyspace::Objects,
+            },
+            _ if object.record.operation() == stub.id => Need::Open,
+            _ => Need::None,
+        })
+    }
+
+    async fn is_ruled_to(&self, bucket: &str, tier: &str) -> Result<bool> {
+        let rules = self.rules(bucket).await?;
+        Ok(rules.is_some_and(|(_, rules)| {
+            rules.0.iter().any(|rule| rule.is_enabled && rule.tiers().any(|named| named == tier))
+        }))
+    }
+
+    /// Gives the version another record that says the same, so that no transition that is under way can end.
+    async fn end_transition(&self, receipt: &Receipt) -> Result<()> {
+        let Receipt { stub, incarnation, bucket, version, key } = receipt;
+        let stored = Key::new(Keyspace::Objects, *incarnation, key);
+        let end = async |home: Home| home.describe_from(&stored, *version, stub.id, |_| {}).await;
+        match self.at_home_to_write(bucket, key, end).await {
+            Err(Error::PreconditionFailed | Error::NoSuchVersion) => Ok(()),
+            ended => ended,
+        }
+    }
+}

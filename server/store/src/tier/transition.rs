@@ -1,0 +1,183 @@
+//! Transitions a version to a tier: store the tier reference, upload the chunks, check the last
+//! one, then decide the record with the stub. A transition can stop at any point, and several can
+//! run concurrently.
+
+use basalt_engine::record::{Fields, Layout, PayloadForm};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::units::{Key, Keyspace};
+use basalt_net::mailbox::Mailbox;
+use bytes::{Bytes, BytesMut};
+use md5::{Digest, Md5};
+
+use super::Trip;
+use super::fetching::Fetching;
+use super::receipt::{self, Receipt};
+use super::stub::Stub;
+use crate::api::{Bucket, Span};
+use crate::encryption::envelope_of;
+use crate::encryption::packages::Packing;
+use crate::error::{Error, Result};
+use crate::home::Home;
+use crate::payload::admission::Permit;
+use crate::payload::manifest;
+use crate::payload::read::{PayloadReader, Turn};
+use crate::rules::lifecycle::Leaving;
+use crate::store::{Known, Store};
+use crate::wrapping::random;
+
+/// 8 MiB: one is in memory, so that the tier can check its MD5.
+const PARCEL_PACKAGES: u16 = 128;
+/// Times that a receipt is written again because another write came in between.
+const RACES_MAX: usize = 16;
+
+impl Store {
+    /// Fails as a condition does where the version has another record by now. `is_wanted` is asked before the drives
+    /// let go of anything.
+    pub(crate) async fn transition(
+        &self,
+        bucket: &Bucket,
+        leaving: &Leaving,
+        is_wanted: impl AsyncFnOnce() -> Result<()>,
+    ) -> Result<()> {
+        self.transition_in(PARCEL_PACKAGES, bucket, leaving, is_wanted).await
+    }
+
+    pub(super) async fn transition_in(
+        &self,
+        parcel_packages: u16,
+        bucket: &Bucket,
+        leaving: &Leaving,
+        is_wanted: impl AsyncFnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let Leaving { key, name: version, operation, tier } = leaving;
+        let object =
+            self.object_in(&bucket.name, Known::of(bucket), key, Some(*version), false).await?;
+        let record = &object.record;
+        if record.operation() != *operation || record.form() == PayloadForm::None {
+            return Err(Error::PreconditionFailed);
+        }
+        // What this release cannot read it would not know how to give back.
+        envelope_of(&record.annex())?;
+        let (payloads, table) = match record.form() {
+            PayloadForm::Manifest => {
+                let manifest = self.whole_manifest(&object.key, &record.payload(0)).await?;
+                (manifest.payloads, manifest.parts)
+            }
+            _ => (record.payloads().collect(), Bytes::new()),
+        };
+        let manifest =
+            if payloads.len() > 1 { manifest::encode(&payloads, &table) } else { Bytes::new() };
+        let stub = Stub {
+            tier: tier.clone(),
+            id: *operation,
+            key: random(),
+            payload_bytes: payloads.iter().map(|layout| layout.bytes).sum(),
+            manifest_bytes: u32::try_from(manifest.len()).expect("at most ten thousand parts"),
+            part: payloads[0].part,
+            parcel_packages,
+        };
+        let (incarnation, name) = (bucket.incarnation, bucket.name.clone());
+        let receipt =
+            Receipt { stub, incarnation, bucket: name, version: *version, key: key.clone() };
+        let stub = self.leave_receipt(&receipt).await?;
+
+        let stored = Key::new(Keyspace::Objects, incarnation, key);
+        let leave = async |home: Home| {
+            home.require_upgraded(home.place.set, "a transition").await?;
+            home.describe_from(&stored, *version, *operation, |fields: &mut Fields| {
+                (fields.form, fields.payloads) = (PayloadForm::None, Vec::new());
+                fields.annex = stub.in_annex(fields.annex.clone());
+            })
+            .await
+        };
+        let attempt = async {
+            self.send(&stub, &object.key, payloads, manifest).await?;
+            let end = stub.packages().plain_bytes;
+            let mut last = Fetching::new(stub.clone(), Span { start: end - 1, end });
+            last.next(self, &Turn::default()).await?;
+            is_wanted().await?;
+            self.at_home_to_write(&bucket.name, key, leave).await
+        };
+        let outcome = attempt.await;
+        if outcome.is_err() {
+            // A sweep may have gone by it while parcels were still on their way.
+            self.leave_receipt(&receipt).await?;
+        }
+        outcome
+    }
+
+    /// Writes the one that is there anew, or this one where there is none. Answers the stub of that.
+    async fn leave_receipt(&self, receipt: &Receipt) -> Result<Stub> {
+        let name = receipt::name_of(&receipt.stub.tier, receipt.stub.id);
+        for _ in 0..RACES_MAX {
+            let before = self.value_to_change(&name).await?;
+            let bytes = before.bytes.clone().unwrap_or_else(|| receipt.encode());
+            let Some(Receipt { stub, .. }) = Receipt::decode(bytes.clone()) else { break };
+            match self.change_value(before, Some(bytes)).await {
+                Err(Error::Conflict) => {}
+                written => return written.map(|()| stub),
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    async fn send(
+        &self,
+        stub: &Stub,
+        key: &Key,
+        payloads: Vec<Layout>,
+        manifest: Bytes,
+    ) -> Result<()> {
+        let packing = Packing::repeatable(stub.packages());
+        let mut parcels = Parcels { store: self, stub, packing, number: 0, parcel: None };
+        for layout in payloads {
+            let span = Span { start: 0, end: layout.bytes };
+            let mut reader =
+                PayloadReader::new(self.clone(), key.clone(), layout, span, Turn::default());
+            while let Some(bytes) = reader.next().await? {
+                parcels.add(bytes).await?;
+            }
+        }
+        parcels.add(manifest).await?;
+        assert_eq!(parcels.number, stub.parcels(), "the tier has all of them");
+        Ok(())
+    }
+}
+
+/// Builds a stub's tier chunks and uploads each when it is full.
+struct Parcels<'a> {
+    store: &'a Store,
+    stub: &'a Stub,
+    packing: Packing,
+    number: u64,
+    parcel: Option<(BytesMut, Md5, Permit)>,
+}
+
+impl Parcels<'_> {
+    async fn add(&mut self, mut bytes: Bytes) -> Result<()> {
+        let (store, stub, cipher) = (self.store, self.stub, self.stub.cipher());
+        while !bytes.is_empty() {
+            let Some(package) = self.packing.next(&cipher, &mut bytes) else { break };
+            let length =
+                stub.parcel_bytes().min(stub.stored_bytes() - self.number * stub.parcel_bytes());
+            let (mut parcel, mut md5, room) = match self.parcel.take() {
+                Some(begun) => begun,
+                None => {
+                    let room = store.gathering().admit_at_last(length).await;
+                    (BytesMut::with_capacity(length as usize), Md5::new(), room)
+                }
+            };
+            md5.update(&package);
+            parcel.extend_from_slice(&package);
+            if (parcel.len() as u64) < length {
+                self.parcel = Some((parcel, md5, room));
+                continue;
+            }
+            let name = stub.parcel_name(store.deployment(), self.number);
+            let send = Trip::Send { name, bytes: parcel.freeze(), md5: md5.finalize().into() };
+            store.trip(&stub.tier, send).await?;
+            self.number += 1;
+        }
+        Ok(())
+    }
+}

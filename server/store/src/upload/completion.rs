@@ -1,0 +1,279 @@
+//! Completes a multipart upload. The operation id and the object's description are stored before
+//! the object's record is proposed.
+//!
+//! Invariant: any caller that finds an upload in that state can finish it, and a repeated
+//! completion gets the same response.
+
+use basalt_engine::record::{Fields, Record};
+use basalt_engine::request::Certificate;
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::units::{OperationId, Slot, VersionId};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+
+use super::assembly::Outcome;
+use super::{State, Upload, UploadPlace, binding, bound_to};
+use crate::api::{Claims, Condition, PartName, Versioning, Written};
+use crate::bucket::quota::replaced_bytes;
+use crate::encryption::envelope_of;
+use crate::error::{Error, Result};
+use crate::key::head::KeyRead;
+use crate::key::register::Write;
+use crate::key::slot::Winner;
+use crate::metadata::{decode_checksums, decode_metadata};
+use crate::put::shown_name;
+use crate::store::Store;
+use crate::version::{is_null, must_be_kept};
+
+/// Races against other writers of the object, or of the upload, that are lost before it is given up for now.
+pub(super) const RACES_MAX: usize = 64;
+
+impl Store {
+    /// Completes an upload and checks `claims` against the result. After a race with another
+    /// completion or an abort, it returns the upload's actual outcome.
+    pub async fn complete_upload(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        id: &str,
+        parts: &[PartName],
+        condition: Condition,
+        claims: &Claims,
+    ) -> Result<Written> {
+        self.end_in(bucket, key, id, parts, condition, Outcome::InParts(claims)).await
+    }
+
+    /// Completes an upload, whose parts become `outcome`.
+    pub(super) async fn end_in(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        id: &str,
+        parts: &[PartName],
+        condition: Condition,
+        outcome: Outcome<'_>,
+    ) -> Result<Written> {
+        let begun = self.runtime().now();
+        let (store, names) = self.upload_named(bucket, key, id).await?;
+        for _ in 0..RACES_MAX {
+            match store.complete_as_it_is(&names, parts, &condition, outcome).await {
+                Err(Error::Conflict) => {}
+                outcome => {
+                    self.catch_up_behind_write(bucket, names.edition, begun);
+                    return outcome;
+                }
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// Completes an upload from the state that it is in; a conflict where somebody else changes that.
+    async fn complete_as_it_is(
+        &self,
+        names: &UploadPlace,
+        parts: &[PartName],
+        condition: &Condition,
+        outcome: Outcome<'_>,
+    ) -> Result<Written> {
+        let (before, mut upload) = self.upload_value(names).await?;
+        let mut room = None;
+        let (record, base) = match &upload.state {
+            State::Completed(record, slot) => return Ok(written(record, *slot)),
+            State::Completing(record, base) => (record.clone(), *base),
+            State::Open => {
+                let chosen = match self.chosen_parts(names, &upload, parts).await {
+                    Ok(chosen) => chosen,
+                    Err(error) => {
+                        // Who completes or aborts an upload removes its parts.
+                        let (now, _) = self.upload_value(names).await?;
+                        let is_same = now.certificate() == before.certificate();
+                        return Err(if is_same { error } else { Error::Conflict });
+                    }
+                };
+                let head = self.read_key(names.place.set, &names.object).await?;
+                self.check_condition(names.place.set, &names.object, &head, condition).await?;
+                let replaced = replaced_bytes(names.versioning, head.live());
+                let bytes = chosen.iter().map(|part| part.record.size()).sum::<u64>();
+                let at = (names.place.set, &names.object);
+                let twin = self.twin_of_upload(at, &head, upload.attributes.clone(), bytes);
+                if let Some((slot, twin)) = twin.await? {
+                    self.end_upload(names, &before).await?;
+                    self.remove_parts(names, &[]).await?;
+                    return Ok(written(&twin, slot));
+                }
+                room = self.claim_room(names.quota, bytes.saturating_sub(replaced)).await?;
+                let record = self.assemble(names, &upload, &chosen, outcome).await?;
+                let record =
+                    Record::encode(&self.following(at, &head, names.versioning, &record).await?);
+                let base = binding(&names.object, &head);
+                upload.state = State::Completing(record.clone(), base);
+                self.write_upload(names, &before, &upload).await?;
+                (record, base)
+            }
+        };
+        let condition = Some(condition.clone());
+        let written = self.finish_completion(names, upload, record, base, condition).await?;
+        if let Some(room) = room {
+            room.written();
+        }
+        Ok(written)
+    }
+
+    /// From "completing" decided to the object visible, the upload completed, and the parts' keys
+    /// cleaned up. Every step may be repeated. Where another write won the slot that the record was
+    /// bound to, it is bound to the next one if `condition` holds there; without a condition nobody
+    /// waits for it, and the upload ends.
+    pub(crate) async fn finish_completion(
+        &self,
+        names: &UploadPlace,
+        mut upload: Upload,
+        mut record: Record,
+        mut base: Option<Certificate>,
+        condition: Option<Condition>,
+    ) -> Result<Written> {
+        let set = names.place.set;
+        let mut overwritten = false;
+        let mut attempts = 0..RACES_MAX;
+        let slot = loop {
+            attempts.next().ok_or(Error::Busy)?;
+            let head = self.read_key(set, &names.object).await?;
+            let (slot, proof) = bound_to(base);
+            // By version: tags may have been set on it since.
+            if head.live().is_some_and(|live| live.version() == record.version()) {
+                // Whoever had it decided may not have lived to count its shards.
+                if !self.may_be_acknowledged(&record).await {
+                    let action = "acknowledge the completed upload";
+                    return Err(Error::Unavailable { set, action, short_by: 1 });
+                }
+                break slot;
+            }
+            if head.next_slot(&names.object) == slot {
+                if !self.is_within_reach(&record).await {
+                    return Err(Error::Unreadable { set, short_by: 1 });
+                }
+                let is_null = is_null(&record);
+                // The bucket keeps versions since it was bound: what it follows has to be kept.
+                let ends_what_is_kept = is_null
+                    && names.versioning == Versioning::Enabled
+                    && head.head().is_some_and(|(_, head)| must_be_kept(head, false));
+                let is_locked = is_null
+                    && self.versioning_after(&names.object, &head, Versioning::Suspended).await?
+                        == Versioning::Enabled;
+                if ends_what_is_kept || is_locked {
+                    let condition = condition.as_ref().unwrap_or(&Condition::None);
+                    (upload, record) = self.complete_anew(names, upload, &head, condition).await?;
+                    base = binding(&names.object, &head);
+                    continue;
+                }
+                if record.lineage().is_some() {
+                    self.make_way(set, &names.object, &head, is_null).await?;
+                }
+                let write = Write::shared(names.object.clone(), record.clone(), &head);
+                match self.write_key(set, write).await {
+                    Ok(()) if record.lineage().is_some() && is_null => {
+                        self.end_replaced_null_in_background(set, names.object.clone(), slot);
+                        break slot;
+                    }
+                    Ok(()) => break slot,
+                    // Somebody else won the slot, or finished this very completion.
+                    Err(Error::Busy) => continue,
+                    Err(error) => return Err(error),
+                }
+            }
+            match self.winner(set, &names.object, slot, proof).await? {
+                Winner::Is(winner) if winner == record.operation() => {
+                    overwritten = true;
+                    break slot;
+                }
+                Winner::Nobody if head.next_slot(&names.object) < slot => return Err(Error::Busy),
+                // Nobody: its generation is over. The key is not purged while its upload is being completed.
+                winner @ (Winner::Is(_) | Winner::Nobody) => {
+                    let is_untouched = winner == Winner::Nobody && head.slot() <= slot;
+                    let Some(condition) =
+                        condition.as_ref().or(is_untouched.then_some(&Condition::Absent))
+                    else {
+                        self.give_up_completion(names, &upload).await?;
+                        return Err(Error::NoSuchUpload);
+                    };
+                    (upload, record) = self.complete_anew(names, upload, &head, condition).await?;
+                    base = binding(&names.object, &head);
+                }
+                Winner::Forgotten => {
+                    self.give_up_completion(names, &upload).await?;
+                    return Err(Error::unknown(set));
+                }
+            }
+        };
+        let (before, _) = self.upload_value(names).await?;
+        let completed = Upload { state: State::Completed(record.clone(), slot), ..upload };
+        self.write_upload(names, &before, &completed).await?;
+        let gone = overwritten && !self.is_there(set, &names.object, slot, &record).await?;
+        let kept = match gone {
+            true => Vec::new(),
+            false => self.parts_payloads(&names.object, &record).await?,
+        };
+        self.remove_parts(names, &kept).await?;
+        Ok(written(&record, slot))
+    }
+
+    /// Another write won the slot that the record was bound to: a new one takes its place, for the slot
+    /// after `head`.
+    async fn complete_anew(
+        &self,
+        names: &UploadPlace,
+        upload: Upload,
+        head: &KeyRead,
+        condition: &Condition,
+    ) -> Result<(Upload, Record)> {
+        let (before, present) = self.upload_value(names).await?;
+        if present.state != upload.state {
+            return Err(Error::Conflict);
+        }
+        let State::Completing(record, _) = &upload.state else {
+            unreachable!("only what is being completed is completed anew");
+        };
+        let set = names.place.set;
+        let versioning = self.versioning_after(&names.object, head, names.versioning).await?;
+        let allowed = match self.check_condition(set, &names.object, head, condition).await {
+            Ok(()) => self.following((set, &names.object), head, versioning, record).await,
+            Err(error) => Err(error),
+        };
+        if let Err(failed @ (Error::PreconditionFailed | Error::NoSuchKey)) = allowed {
+            // The upload is open again, its parts intact.
+            self.write_upload(names, &before, &Upload { state: State::Open, ..upload }).await?;
+            return Err(failed);
+        }
+        let fields = allowed?;
+        let operation = OperationId(self.runtime().random_u128());
+        let version = VersionId(operation.0);
+        let record = Record::encode(&Fields { operation, version, ..fields });
+        let state = State::Completing(record.clone(), binding(&names.object, head));
+        let upload = Upload { state, ..upload };
+        self.write_upload(names, &before, &upload).await?;
+        Ok((upload, record))
+    }
+
+    /// The upload ends, whatever became of the completion that `seen` tells of. One that took its place
+    /// meanwhile goes on.
+    async fn give_up_completion(&self, names: &UploadPlace, seen: &Upload) -> Result<()> {
+        let (before, present) = self.upload_value(names).await?;
+        if present.state != seen.state {
+            return Err(Error::Conflict);
+        }
+        self.end_upload(names, &before).await?;
+        self.remove_parts(names, &[]).await
+    }
+}
+
+fn written(record: &Record, slot: Slot) -> Written {
+    Written {
+        etag: record.etag(),
+        version: record.version(),
+        name: shown_name(slot, record),
+        checksums: decode_checksums(record.checksums()).unwrap_or_default(),
+        size: record.size(),
+        modified_ms: record.modified_ms(),
+        tags: decode_metadata(record.metadata()).unwrap_or_default().1,
+        envelope: envelope_of(&record.annex()).unwrap_or_default(),
+    }
+}

@@ -1,0 +1,259 @@
+//! Validates and updates a version's record extension, and enforces retention and legal hold. See
+//! `docs/internals/protocol.md`, "Versions".
+//!
+//! Invariants: a write protects only a version with an id, and a null version is protected only in a bucket with object
+//! lock. A version whose protection was acknowledged is neither removed nor replaced while that lasts.
+
+use basalt_engine::record::{
+    Annex, Fields, GivenId, Kind, Lineage, Pending, Protection, Record, RetentionMode,
+    WRAPPED_KEY_BYTES_MAX,
+};
+use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
+use basalt_engine::units::{Key, Keyspace, OperationId, SetIndex};
+use basalt_net::mailbox::Mailbox;
+use bytes::Bytes;
+
+use super::anew::ATTEMPTS;
+use super::archive::Version;
+use super::{VersionName, is_null};
+use crate::api::Versioning;
+use crate::error::{Error, Result};
+use crate::home::Home;
+use crate::key::head::KeyRead;
+use crate::key::register::Write;
+use crate::metadata::with_hold;
+use crate::replication::owe_change;
+use crate::replication::tab::Tab;
+use crate::store::Store;
+
+const NEEDS_AN_ID: Error = Error::InvalidAnnex(
+    "retention, legal hold and explicit version ids require versioning to be enabled",
+);
+const RETAINED: Error = Error::Protected { by: "an unexpired retention period" };
+const HELD: Error = Error::Protected { by: "a legal hold" };
+
+/// Fails unless a version that is written under that versioning may have the annex.
+pub(crate) fn check_annex(annex: &Annex, versioning: Versioning) -> Result<()> {
+    if annex.wrapped_key.len() > WRAPPED_KEY_BYTES_MAX {
+        return Err(Error::InvalidAnnex("the wrapped key is too long"));
+    }
+    let name = annex.given_id.map(name_of).transpose()?;
+    let needs_an_id = name.is_some() || annex.protection != Protection::default();
+    if needs_an_id && versioning != Versioning::Enabled { Err(NEEDS_AN_ID) } else { Ok(()) }
+}
+
+pub(crate) fn name_of(id: GivenId) -> Result<VersionName> {
+    let name = VersionName::parse(id.as_str()).filter(|name| *name != VersionName::Null);
+    name.ok_or(Error::InvalidAnnex("the version id is not a UUID, a ULID or an S3 version id"))
+}
+
+/// Fails while the version is protected. A retention in governance mode is nothing to who `may_govern`.
+pub(crate) fn check_removal(protection: Protection, may_govern: bool, now_ms: u64) -> Result<()> {
+    match protection.is_held {
+        true => Err(HELD),
+        false => check_change(protection, Protection::default(), may_govern, now_ms),
+    }
+}
+
+/// Fails where a retention that binds would become shorter, or of another mode.
+fn check_change(from: Protection, to: Protection, may_govern: bool, now_ms: u64) -> Result<()> {
+    let Some(from) = from.retention.filter(|from| now_ms < from.until_ms) else { return Ok(()) };
+    let is_kept =
+        to.retention.is_some_and(|to| to.until_ms >= from.until_ms && to.mode == from.mode);
+    if is_kept || (may_govern && from.mode == RetentionMode::Governance) {
+        Ok(())
+    } else {
+        Err(RETAINED)
+    }
+}
+
+impl Store {
+    /// Fails unless the set may have a version with that annex which is written under that versioning.
+    pub(crate) async fn admit_annex(
+        &self,
+        set: SetIndex,
+        annex: &Annex,
+        versioning: Versioning,
+    ) -> Result<()> {
+        if !annex.is_empty() {
+            self.require_upgraded(set, "a version with extended metadata").await?;
+        }
+        check_annex(annex, versioning)
+    }
+
+    /// The record extension of the current object or the given version.
+    pub async fn annex(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: Option<VersionName>,
+    ) -> Result<Annex> {
+        Ok(self.object(bucket, key, name, false).await?.record.annex())
+    }
+
+    /// Changes a version's retention or legal hold. With `may_govern`, a governance-mode retention
+    /// can be shortened.
+    pub async fn protect(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        may_govern: bool,
+        change: impl Fn(Protection) -> Protection,
+    ) -> Result<()> {
+        self.change_protection(bucket, key, name, may_govern, |fields| {
+            fields.annex.protection = change(fields.annex.protection);
+        })
+        .await
+    }
+
+    /// Sets the legal hold of a version to on or off.
+    pub async fn set_legal_hold(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        is_held: bool,
+    ) -> Result<()> {
+        self.change_protection(bucket, key, name, false, |fields| {
+            fields.annex.protection.is_held = is_held;
+            fields.metadata = with_hold(fields.metadata.clone(), is_held);
+        })
+        .await
+    }
+
+    async fn change_protection(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        may_govern: bool,
+        change: impl Fn(&mut Fields),
+    ) -> Result<()> {
+        let found = self.bucket(bucket).await?;
+        if name == VersionName::Null && found.lock.is_none() {
+            return Err(NEEDS_AN_ID);
+        }
+        let object = Key::new(Keyspace::Objects, found.incarnation, key);
+        let rules = self.replication_of(&found, key).await?;
+        let protect = async |home: Home| {
+            home.require_upgraded(home.place.set, "retention or legal hold").await?;
+            if name == VersionName::Null {
+                Box::pin(home.fence_null_writers(&object)).await?;
+            }
+            let change = |fields: &mut Fields| {
+                let from = fields.annex.protection;
+                change(fields);
+                // A writer that still takes the bucket for unversioned notices a lineage.
+                fields.lineage.get_or_insert(Lineage { is_null: true, ..Lineage::default() });
+                let mut tab = Tab::of(fields.metadata.clone());
+                tab.is_released |= from.is_held && !fields.annex.protection.is_held;
+                owe_change(fields, tab, rules.as_deref(), key);
+                check_change(from, fields.annex.protection, may_govern, self.runtime().wall().0)
+            };
+            home.describe_anew(&object, true, Some(name), change).await?;
+            home.fence_removals(home.place.set, &object, name).await
+        };
+        self.at_home_to_write(bucket, key, protect).await
+    }
+
+    /// Clears a pending mark of a version.
+    pub async fn mark_done(
+        &self,
+        bucket: &str,
+        key: &Bytes,
+        name: VersionName,
+        done: Pending,
+    ) -> Result<()> {
+        let object = Key::new(Keyspace::Objects, self.bucket(bucket).await?.incarnation, key);
+        let change = |fields: &mut Fields| {
+            fields.annex.pending = fields.annex.pending.without(done);
+            Ok(())
+        };
+        let end = async |home: Home| home.describe_anew(&object, true, Some(name), change).await;
+        self.at_home_to_write(bucket, key, end).await.map(drop)
+    }
+
+    /// Fails if the key whose head was `read` has a version of that id.
+    pub(crate) async fn check_unused(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        read: &KeyRead,
+        id: GivenId,
+    ) -> Result<()> {
+        match self.version_named(set, key, read, name_of(id)?, false).await? {
+            Some(_) => Err(Error::PreconditionFailed),
+            None => Ok(()),
+        }
+    }
+
+    /// Succeeds once no removal of the version that was weighed before this call can be decided any more. One that
+    /// is archived and current is removed in the slot after the key's head, not in its archive: that slot is taken.
+    pub(crate) async fn fence_removals(
+        &self,
+        set: SetIndex,
+        key: &Key,
+        name: VersionName,
+    ) -> Result<()> {
+        for _ in 0..ATTEMPTS {
+            let read = self.read_key(set, key).await?;
+            let version = self.version_named(set, key, &read, name, false).await?;
+            // A marker may have taken the place of a null version.
+            version.filter(|one| one.record.kind() != Kind::Marker).ok_or(Error::NoSuchVersion)?;
+            let Some((_, head)) = read.head().filter(|(_, head)| head.kind() == Kind::Removed)
+            else {
+                return Ok(());
+            };
+            self.make_way(set, key, &read, false).await?;
+            let operation = OperationId(self.runtime().random_u128());
+            let again = Record::encode(&Fields { operation, ..head.fields() });
+            match self.write_key(set, Write::shared(key.clone(), again, &read)).await {
+                Err(Error::Busy) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(Error::Busy)
+    }
+
+    /// The versioning for a write after the head that was `read`, by a writer that read the bucket earlier. The bucket
+    /// may have got object lock since, and the null version that this write would replace may be protected.
+    pub(crate) async fn versioning_after(
+        &self,
+        key: &Key,
+        read: &KeyRead,
+        versioning: Versioning,
+    ) -> Result<Versioning> {
+        let may_replace_protected = |head: &Record| match head.kind() {
+            Kind::Removed => true,
+            kind if !kind.is_version() => false,
+            _ => !is_null(head) || head.annex().protection != Protection::default(),
+        };
+        let is_locked = versioning != Versioning::Enabled
+            && read.head().is_some_and(|(_, head)| may_replace_protected(head))
+            && Box::pin(self.bucket_of(key)).await?.lock.is_some();
+        Ok(if is_locked { Versioning::Enabled } else { versioning })
+    }
+}
+
+impl Home {
+    /// Decides a slot of a key in a locked bucket. Every writer that read the bucket before it was locked then loses its
+    /// slot, and learns of the lock by [`Store::versioning_after`]. If the null version is the head, protecting it takes that slot.
+    async fn fence_null_writers(&self, key: &Key) -> Result<()> {
+        let read = self.read_key(self.place.set, key).await?;
+        match Version::of_head(&read).map(|head| head.name()) {
+            Some(VersionName::Null) => Ok(()),
+            None => self.fence_removals(self.place.set, key, VersionName::Null).await,
+            name => match self.describe_any_anew(key, (true, true), name, |_, _| Ok(())).await {
+                // If the head was archived or removed meanwhile, that took the slot.
+                Ok(_) | Err(Error::NoSuchVersion) => Ok(()),
+                Err(error) => Err(error),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod null_tests;
+#[cfg(test)]
+mod tests;

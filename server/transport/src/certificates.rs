@@ -1,0 +1,371 @@
+//! Loads TLS certificates from MinIO's layout: `public.crt` and `private.key` in one directory, and
+//! further pairs in its subdirectories. A client gets the first pair that covers the requested
+//! name, otherwise the top-level pair.
+//!
+//! Each core loads the files and reloads them when they change. If reloading fails, it logs the
+//! error and keeps the previous certificates.
+
+mod pair;
+
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+use std::{fmt, fs};
+
+use basalt_wire::text_encoding;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+
+use pair::Pair;
+
+/// The ALPN protocol name of peer connections.
+pub const PEERS: &[u8] = b"basalt-peer";
+
+const CERTIFICATE: &str = "public.crt";
+const KEY: &str = "private.key";
+/// MinIO's subdirectory of trusted CA certificates, which holds no key pair.
+pub const AUTHORITIES: &str = "CAs";
+
+/// A directory with a certificate in it.
+#[derive(Clone, Debug)]
+pub struct Certificates {
+    directory: PathBuf,
+}
+
+/// Why certificates cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {cause}; {remedy}", file.display())]
+pub struct Unusable {
+    pub file: PathBuf,
+    pub cause: String,
+    pub remedy: &'static str,
+}
+
+impl Unusable {
+    fn new(file: &Path, cause: impl fmt::Display) -> Self {
+        let remedy = "put a certificate with its chain into public.crt and its key into private.key, both \
+                      in PEM, readable by this user";
+        Self { file: file.to_owned(), cause: cause.to_string(), remedy }
+    }
+
+    fn with_remedy(self, remedy: &'static str) -> Self {
+        Self { remedy, ..self }
+    }
+}
+
+fn read_pem(file: &Path) -> Result<Vec<u8>, Unusable> {
+    let bytes = fs::read(file).map_err(|error| Unusable::new(file, error))?;
+    // What is no text is for the reader of PEM to refuse, or to pass over.
+    Ok(text_encoding::narrow(&bytes).map(Cow::into_owned).unwrap_or(bytes))
+}
+
+/// The sizes and modification times of the files, to detect changes.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Stamp(Vec<(PathBuf, u64, Option<SystemTime>)>);
+
+impl Certificates {
+    /// The certificates in `directory`; `None` if it has neither file. An inaccessible file counts
+    /// as present and fails to load later.
+    pub fn find(directory: &Path) -> Option<Self> {
+        let here = |name: &&str| directory.join(name).try_exists().unwrap_or(true);
+        let found = [CERTIFICATE, KEY].iter().any(here);
+        found.then(|| Self { directory: directory.to_owned() })
+    }
+
+    pub fn load(&self) -> Result<Arc<ServerConfig>, Unusable> {
+        let provider = Arc::new(provider());
+        let mut pairs = vec![Pair::load(&self.directory, &provider)?];
+        for directory in self.subdirectories()? {
+            pairs.push(Pair::load(&directory, &provider)?);
+        }
+        let versions = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| Unusable::new(&self.directory, error))?;
+        let mut config =
+            versions.with_no_client_auth().with_cert_resolver(Arc::new(ByName { pairs }));
+        config.alpn_protocols = vec![b"http/1.1".to_vec(), PEERS.to_vec()];
+        Ok(Arc::new(config))
+    }
+
+    /// For connections to other nodes. They are trusted if an authority of `CAs`, of this machine, or
+    /// this node's own certificate vouches for them.
+    pub fn load_for_peers(&self) -> Result<Arc<ClientConfig>, Unusable> {
+        Authorities::of(&self.directory).load(PEERS)
+    }
+
+    /// The files of certificates to trust: this node's own, and those of `CAs`.
+    fn authorities(&self) -> Vec<PathBuf> {
+        Authorities::of(&self.directory).files()
+    }
+
+    pub fn stamp(&self) -> Stamp {
+        let mut directories = self.subdirectories().unwrap_or_default();
+        directories.push(self.directory.clone());
+        let files =
+            directories.iter().flat_map(|directory| [CERTIFICATE, KEY].map(|f| directory.join(f)));
+        let stamps = files.chain(self.authorities()).map(|file| {
+            let found = fs::metadata(&file).ok();
+            let length = found.as_ref().map_or(0, fs::Metadata::len);
+            (file, length, found.and_then(|found| found.modified().ok()))
+        });
+        Stamp(stamps.collect())
+    }
+
+    /// The subdirectories that hold a pair, in the order of their names.
+    fn subdirectories(&self) -> Result<Vec<PathBuf>, Unusable> {
+        let entries =
+            fs::read_dir(&self.directory).map_err(|error| Unusable::new(&self.directory, error))?;
+        let mut found: Vec<PathBuf> = entries
+            .filter_map(|entry| Some(entry.ok()?.path()))
+            .filter(|path| !path.ends_with(AUTHORITIES) && path.join(CERTIFICATE).is_file())
+            .collect();
+        found.sort_unstable();
+        Ok(found)
+    }
+}
+
+/// The trust roots for outbound connections: the system's CAs, those in `CAs`, and the server's own
+/// certificate.
+#[derive(Clone, Debug, Default)]
+pub struct Authorities {
+    /// That of the certificates.
+    directory: Option<PathBuf>,
+}
+
+impl Authorities {
+    pub fn of(directory: &Path) -> Self {
+        Self { directory: Some(directory.to_owned()) }
+    }
+
+    fn files(&self) -> Vec<PathBuf> {
+        let Some(directory) = &self.directory else { return Vec::new() };
+        let entries = fs::read_dir(directory.join(AUTHORITIES)).into_iter().flatten();
+        let files = entries.filter_map(|entry| Some(entry.ok()?.path()));
+        let mut found: Vec<PathBuf> = files.filter(|path| path.is_file()).collect();
+        found.extend(Some(directory.join(CERTIFICATE)).filter(|path| path.is_file()));
+        found.sort_unstable();
+        found
+    }
+
+    /// For connections that ask for `protocol` by ALPN.
+    pub fn load(&self, protocol: &[u8]) -> Result<Arc<ClientConfig>, Unusable> {
+        let provider = Arc::new(provider());
+        let mut roots = RootCertStore::empty();
+        let mut known = Vec::new();
+        // What cannot be read of the machine's own is for the other sources to make up for.
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        for file in self.files() {
+            let bytes = read_pem(&file)?;
+            for certificate in CertificateDer::pem_slice_iter(&bytes) {
+                let certificate = certificate.map_err(|error| Unusable::new(&file, error))?;
+                known.push(certificate.clone().into_owned());
+                roots.add(certificate).map_err(|error| Unusable::new(&file, error))?;
+            }
+        }
+        let directory = self.directory.as_deref().unwrap_or(Path::new("/etc/ssl"));
+        let unusable = |error: &dyn fmt::Display| Unusable::new(directory, error);
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
+                .build()
+                .map_err(|error| unusable(&error))?;
+        let versions = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| unusable(&error))?;
+        let mut config = versions
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Known { known, verifier }))
+            .with_no_client_auth();
+        config.alpn_protocols = vec![protocol.to_vec()];
+        Ok(Arc::new(config))
+    }
+}
+
+/// A configuration that skips certificate verification, if the operator asks for it. An on-path
+/// attacker can read and alter the traffic.
+pub fn trusting_anybody() -> Result<Arc<ClientConfig>, rustls::Error> {
+    let provider = Arc::new(provider());
+    let versions = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()?;
+    let verifier = Arc::new(Anybody(provider));
+    Ok(Arc::new(
+        versions.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth(),
+    ))
+}
+
+/// Accepts any certificate, but still verifies that the server has its key.
+#[derive(Debug)]
+struct Anybody(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for Anybody {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls12_signature(message, certificate, signature, algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signature, algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+/// Trusts CA-signed certificates and exact matches of those in this node's files. Self-signed
+/// certificates often have the CA flag, which normal verification rejects for a server.
+#[derive(Debug)]
+struct Known {
+    known: Vec<CertificateDer<'static>>,
+    verifier: Arc<WebPkiServerVerifier>,
+}
+
+impl ServerCertVerifier for Known {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.known.iter().any(|known| known == end_entity) {
+            let certificate = webpki::EndEntityCert::try_from(end_entity);
+            let named = certificate.and_then(|of| of.verify_is_valid_for_subject_name(server_name));
+            if named.is_ok() {
+                return Ok(ServerCertVerified::assertion());
+            }
+        }
+        self.verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.verifier.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.verifier.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.verifier.supported_verify_schemes()
+    }
+}
+
+/// Chooses among pairs; the first is for names that none covers.
+#[derive(Debug)]
+struct ByName {
+    pairs: Vec<Pair>,
+}
+
+impl ResolvesServerCert for ByName {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let name = hello.server_name().and_then(|name| ServerName::try_from(name).ok());
+        let covering = name.and_then(|name| self.pairs.iter().find(|pair| pair.covers(&name)));
+        Some(covering.unwrap_or(&self.pairs[0]).0.clone())
+    }
+}
+
+/// AWS-LC, whose AES takes one block at a time where there is no AVX-512. Zen 3 and Alder Lake can take two: they get
+/// the same ciphers from ring.
+fn provider() -> CryptoProvider {
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("vaes") && !is_x86_feature_detected!("avx512f") {
+        let cipher_suites = rustls::crypto::ring::DEFAULT_CIPHER_SUITES.to_vec();
+        return CryptoProvider { cipher_suites, ..provider };
+    }
+    provider
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write_pair(directory: &Path, name: &str) {
+        fs::create_dir_all(directory).expect("made");
+        let made = rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate");
+        fs::write(directory.join(CERTIFICATE), made.cert.pem()).expect("written");
+        fs::write(directory.join(KEY), made.signing_key.serialize_pem()).expect("written");
+    }
+
+    fn certificates() -> (tempfile::TempDir, Certificates) {
+        let place = tempfile::tempdir().expect("a directory");
+        write_pair(place.path(), "localhost");
+        let found = Certificates::find(place.path()).expect("there is one");
+        (place, found)
+    }
+
+    #[test]
+    fn no_files_are_no_certificates() {
+        let place = tempfile::tempdir().expect("a directory");
+        assert!(Certificates::find(place.path()).is_none());
+    }
+
+    #[test]
+    fn further_names_have_directories_of_their_own() {
+        let (place, certificates) = certificates();
+        write_pair(&place.path().join("s3.example.com"), "*.example.com");
+        fs::create_dir(place.path().join(AUTHORITIES)).expect("made");
+        certificates.load().expect("both are good");
+        let provider = provider();
+        let pair = Pair::load(&place.path().join("s3.example.com"), &provider).expect("good");
+        let covers = |name| pair.covers(&ServerName::try_from(name).expect("a name"));
+        assert!(covers("data.example.com") && !covers("localhost"));
+    }
+
+    #[test]
+    fn what_cannot_be_used_names_its_file() {
+        let (place, certificates) = certificates();
+        let stamp = certificates.stamp();
+        fs::write(place.path().join(KEY), "-----BEGIN ENCRYPTED PRIVATE KEY-----\n").expect("ok");
+        assert_ne!(certificates.stamp(), stamp, "a change is noticed");
+        let error = certificates.load().expect_err("it is encrypted");
+        assert!(error.file.ends_with(KEY) && error.cause.contains("encrypted"), "{error}");
+        fs::write(place.path().join(CERTIFICATE), "nothing").expect("written");
+        let error = certificates.load().expect_err("there is no certificate");
+        assert!(error.file.ends_with(CERTIFICATE), "{error}");
+        let (other, _) = self::certificates();
+        write_pair(place.path(), "localhost");
+        fs::copy(other.path().join(KEY), place.path().join(KEY)).expect("copied");
+        certificates.load().expect_err("the key is of another certificate");
+    }
+}

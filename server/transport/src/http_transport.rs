@@ -1,0 +1,248 @@
+//! The HTTP transport of one core: opens connections, directly or through a proxy, and keeps them for reuse.
+//!
+//! Invariant: a server may close an idle connection while a request is on its way, and the client cannot tell whether
+//! the request had an effect. So only idempotent requests use the pool.
+
+mod connection;
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use basalt_engine::runtime::GlommioRuntime;
+use basalt_engine::runtime::net::{self, TcpStream};
+use basalt_engine::seam::{Clock, Spawn};
+use futures_util::FutureExt;
+use futures_util::future::{Either, LocalBoxFuture, select};
+use http::Uri;
+use rustls::ClientConfig;
+
+use crate::certificates::Authorities;
+use crate::outbound::{
+    Cause, Errand, Fault, Origin, Pool, Proxies, Proxy, Response, Route, Scope, Transport,
+};
+use crate::stream::HttpStream;
+use crate::tls::SecureStream;
+use connection::Connection;
+
+/// To one address; a name may have several.
+const CONNECT: Duration = Duration::from_secs(5);
+/// By ALPN.
+const HTTP: &[u8] = b"http/1.1";
+/// Of a proxy's response to CONNECT.
+const TUNNEL_HEAD_BYTES_MAX: usize = 16 << 10;
+
+/// Read once for all cores, so that each warning is logged once.
+static PROXIES: LazyLock<Proxies> = LazyLock::new(|| {
+    let (proxies, warnings) = Proxies::read(|name| std::env::var(name).ok());
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    proxies
+});
+
+/// The transport for one core, with the proxies that the environment of the process names.
+pub fn transport(runtime: &GlommioRuntime, authorities: Authorities) -> Rc<dyn Transport> {
+    Rc::new(Connections::new(runtime, authorities, PROXIES.clone()))
+}
+
+struct Connections {
+    runtime: GlommioRuntime,
+    authorities: Authorities,
+    proxies: Proxies,
+    /// Read once: all that a machine trusts is much to read.
+    trust: RefCell<Option<Arc<ClientConfig>>>,
+    idle: Rc<Idle>,
+}
+
+#[derive(Default)]
+struct Idle {
+    pool: RefCell<Pool<Connection>>,
+    /// Whether the task runs that closes expired connections.
+    is_watched: Cell<bool>,
+}
+
+impl Transport for Connections {
+    fn send(&self, request: Errand, route: Route) -> LocalBoxFuture<'_, Result<Response, Fault>> {
+        async move {
+            let limit = pin!(self.runtime.sleep(request.patience));
+            match select(pin!(self.exchange(&request, route)), limit).await {
+                Either::Left((outcome, _)) => outcome,
+                Either::Right(_) => Err(Fault::new(Cause::Final, "no answer in time")),
+            }
+        }
+        .boxed_local()
+    }
+
+    fn probe(&self, to: &Uri) -> LocalBoxFuture<'_, Result<(), Fault>> {
+        let origin = origin(to);
+        async move { self.dial(&origin?, Scope::Any).await.map(drop) }.boxed_local()
+    }
+}
+
+impl Connections {
+    fn new(runtime: &GlommioRuntime, authorities: Authorities, proxies: Proxies) -> Self {
+        let (trust, idle) = Default::default();
+        Self { runtime: runtime.clone(), authorities, proxies, trust, idle }
+    }
+
+    async fn exchange(&self, request: &Errand, route: Route) -> Result<Response, Fault> {
+        let origin = origin(&request.to)?;
+        if route.is_idempotent
+            && let Some(mut connection) = self.take(&origin, route.scope)
+        {
+            match connection.exchange(request).await {
+                Ok(response) => {
+                    self.keep(origin, connection);
+                    return Ok(response);
+                }
+                // The server has closed the connection. Only the caller can produce a streamed body again.
+                Err(_) if !connection.has_responded() && request.flow.is_none() => {}
+                Err(fault) => return Err(fault),
+            }
+        }
+        let mut connection = self.open(&origin, route.scope).await?;
+        let response = connection.exchange(request).await?;
+        if route.is_idempotent {
+            self.keep(origin, connection);
+        }
+        Ok(response)
+    }
+
+    fn take(&self, origin: &Origin, scope: Scope) -> Option<Connection> {
+        loop {
+            let mut connection = self.idle.pool.borrow_mut().take(origin)?;
+            if connection.is_within(scope) && connection.is_reusable() {
+                return Some(connection);
+            }
+        }
+    }
+
+    fn keep(&self, origin: Origin, mut connection: Connection) {
+        if !connection.is_reusable() {
+            return;
+        }
+        self.idle.pool.borrow_mut().put(origin, connection, self.runtime.now());
+        if self.idle.is_watched.replace(true) {
+            return;
+        }
+        let (idle, clock) = (Rc::clone(&self.idle), self.runtime.clone());
+        self.runtime.spawn(async move {
+            let expire = || idle.pool.borrow_mut().expire(clock.now());
+            while let Some(pause) = expire() {
+                clock.sleep(pause).await;
+            }
+            idle.is_watched.set(false);
+        });
+    }
+
+    async fn open(&self, origin: &Origin, scope: Scope) -> Result<Connection, Fault> {
+        let (stream, proxy) = self.dial(origin, scope).await?;
+        let peer = proxy.is_none().then(|| stream.peer_address().ip());
+        if !origin.is_secure {
+            return Connection::new(HttpStream::new(stream), peer, proxy.cloned()).await;
+        }
+        let secured = async { SecureStream::connect(stream, self.trust()?, &origin.host).await };
+        Connection::new(secured.await.map_err(not_connected)?, peer, None).await
+    }
+
+    /// A stream to the origin, or to the proxy that forwards plain HTTP to it.
+    async fn dial(
+        &self,
+        origin: &Origin,
+        scope: Scope,
+    ) -> Result<(TcpStream, Option<&Proxy>), Fault> {
+        let Some(proxy) = self.proxies.choose(origin) else {
+            let stream = connect_within(&origin.host, origin.port, scope).await;
+            return Ok((stream.map_err(not_connected)?, None));
+        };
+        let through = async {
+            let stream = connect(&proxy.origin.host, proxy.origin.port).await?;
+            if origin.is_secure {
+                tunnel(&stream, proxy, origin).await?;
+            }
+            Ok((stream, Some(proxy)))
+        };
+        through.await.map_err(not_connected).map_err(|fault| {
+            Fault::new(fault.cause, format!("proxy {}: {}", proxy.origin, fault.reason))
+        })
+    }
+
+    fn trust(&self) -> io::Result<Arc<ClientConfig>> {
+        let mut trust = self.trust.borrow_mut();
+        if let Some(config) = &*trust {
+            return Ok(Arc::clone(config));
+        }
+        let config = self.authorities.load(HTTP).map_err(io::Error::other)?;
+        Ok(Arc::clone(trust.insert(config)))
+    }
+}
+
+fn origin(url: &Uri) -> Result<Origin, Fault> {
+    Origin::of(url).ok_or_else(|| Fault::new(Cause::Final, "the address is not a valid HTTP URL"))
+}
+
+/// A time-out, a bad certificate and a refusal by policy would only happen again.
+fn not_connected(error: io::Error) -> Fault {
+    use io::ErrorKind::{InvalidData, PermissionDenied, TimedOut};
+    let is_final = matches!(error.kind(), InvalidData | PermissionDenied | TimedOut);
+    Fault::new(if is_final { Cause::Final } else { Cause::NotSent }, connection::reason(&error))
+}
+
+pub(crate) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
+    connect_within(host, port, Scope::Any).await
+}
+
+async fn connect_within(host: &str, port: u16, scope: Scope) -> io::Result<TcpStream> {
+    let mut last_error = io::Error::new(
+        io::ErrorKind::PermissionDenied,
+        format!("it redirects to {host}, a loopback or link-local address, which is not followed"),
+    );
+    let is_permitted = |address: &SocketAddr| scope.permits(address.ip());
+    for address in net::resolve(host, port).await?.into_iter().filter(is_permitted) {
+        match TcpStream::connect(address, CONNECT).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+/// Asks the proxy at the other end of `stream` to connect it to `origin`.
+async fn tunnel(stream: &TcpStream, proxy: &Proxy, origin: &Origin) -> io::Result<()> {
+    let mut request = format!("CONNECT {origin} HTTP/1.1\r\nHost: {origin}\r\n").into_bytes();
+    if let Some(credentials) = &proxy.credentials {
+        request.extend([b"Proxy-Authorization: ", credentials.as_bytes(), b"\r\n"].concat());
+    }
+    request.extend(b"\r\n");
+    stream.write_all(&request).await?;
+    // Byte by byte, because all that follows the head belongs to TLS.
+    let mut head = Vec::new();
+    while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
+        if head.len() == TUNNEL_HEAD_BYTES_MAX {
+            let reason = format!("its response is longer than {TUNNEL_HEAD_BYTES_MAX} bytes");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        }
+        let mut byte = [0];
+        stream.read_exact(&mut byte).await?;
+        head.extend(byte);
+    }
+    let head = String::from_utf8_lossy(&head);
+    let status = head.strip_prefix("HTTP/1.").and_then(|rest| rest.split_whitespace().nth(1));
+    match status.and_then(|status| status.parse::<u16>().ok()) {
+        Some(200..300) => Ok(()),
+        Some(status) => {
+            let kind = match status {
+                500.. => io::ErrorKind::Other,
+                _ => io::ErrorKind::PermissionDenied,
+            };
+            Err(io::Error::new(kind, format!("it answers {status} to CONNECT {origin}")))
+        }
+        None => Err(io::Error::new(io::ErrorKind::InvalidData, "its response is not HTTP")),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,10 @@
+//! TLS, HTTP streams and the outbound client.
+
+pub mod certificates;
+pub mod http_transport;
+pub mod outbound;
+pub mod stream;
+pub mod tcp_dialer;
+#[cfg(any(test, feature = "testing"))]
+mod testing;
+pub mod tls;

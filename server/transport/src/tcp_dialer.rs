@@ -1,0 +1,116 @@
+//! Outbound TCP and TLS connections to configured servers that use a protocol other than HTTP.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use basalt_engine::runtime::net::TcpStream;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use hyper::rt::{Read, ReadBuf, Write};
+use rustls::ClientConfig;
+
+use crate::certificates::{Authorities, trusting_anybody};
+use crate::http_transport::connect;
+use crate::outbound::{Destination, Dialer, Line};
+use crate::tls::SecureStream;
+
+/// Taken off a connection at once.
+const RECEIVED_BYTES: usize = 16 << 10;
+
+/// A dialer for one core.
+pub fn dialer(authorities: Authorities) -> Dialer {
+    Rc::new(move |to| {
+        let authorities = authorities.clone();
+        async move {
+            let plain = Plain { stream: connect(&to.host, to.port).await?, to, authorities };
+            match plain.to.is_secure {
+                true => Box::new(plain).secure().await,
+                false => Ok(Box::new(plain) as Box<dyn Line>),
+            }
+        }
+        .boxed_local()
+    })
+}
+
+struct Plain {
+    stream: TcpStream,
+    to: Destination,
+    authorities: Authorities,
+}
+
+impl Plain {
+    fn trust(&self) -> io::Result<Arc<ClientConfig>> {
+        if self.to.trusts_anybody {
+            return trusting_anybody().map_err(io::Error::other);
+        }
+        let trust = self.authorities.load(b"").map_err(io::Error::other)?;
+        // Directories know nothing of ALPN.
+        let mut trust = ClientConfig::clone(&trust);
+        trust.alpn_protocols.clear();
+        Ok(Arc::new(trust))
+    }
+}
+
+impl Line for Plain {
+    fn send<'a>(&'a mut self, bytes: &'a [u8]) -> LocalBoxFuture<'a, io::Result<()>> {
+        self.stream.write_all(bytes).boxed_local()
+    }
+
+    fn receive(&mut self) -> LocalBoxFuture<'_, io::Result<Bytes>> {
+        async {
+            let mut buffer = vec![0; RECEIVED_BYTES];
+            let length = self.stream.read(&mut buffer).await?;
+            buffer.truncate(length);
+            Ok(buffer.into())
+        }
+        .boxed_local()
+    }
+
+    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>> {
+        async move {
+            let trust = self.trust()?;
+            let stream = SecureStream::connect(self.stream, trust, &self.to.host).await?;
+            Ok(Box::new(Secure(stream)) as Box<dyn Line>)
+        }
+        .boxed_local()
+    }
+}
+
+struct Secure(SecureStream);
+
+impl Line for Secure {
+    fn send<'a>(&'a mut self, mut bytes: &'a [u8]) -> LocalBoxFuture<'a, io::Result<()>> {
+        async move {
+            while !bytes.is_empty() {
+                let stream = &mut self.0;
+                let written =
+                    poll_fn(|context| Pin::new(&mut *stream).poll_write(context, bytes)).await?;
+                bytes = &bytes[written..];
+            }
+            poll_fn(|context| Pin::new(&mut self.0).poll_flush(context)).await
+        }
+        .boxed_local()
+    }
+
+    fn receive(&mut self) -> LocalBoxFuture<'_, io::Result<Bytes>> {
+        async {
+            let mut memory = vec![0; RECEIVED_BYTES];
+            let mut buffer = ReadBuf::new(&mut memory);
+            let stream = &mut self.0;
+            poll_fn(|context| Pin::new(&mut *stream).poll_read(context, buffer.unfilled())).await?;
+            Ok(Bytes::copy_from_slice(buffer.filled()))
+        }
+        .boxed_local()
+    }
+
+    fn secure(self: Box<Self>) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>> {
+        async { Err(io::Error::other("the connection already uses TLS")) }.boxed_local()
+    }
+}
+
+#[cfg(test)]
+mod tests;
