@@ -135,9 +135,9 @@ fn check(former: &[u8; 32], before: &Variables, change: &Variables, after: &Vari
     // Nothing can be formatted in its place.
     File::create(place.join("d4")).expect("a file");
     let running = serve(place, &client, change);
-    await_line(place, "secrets of users are sealed anew");
+    await_line(place, "user secrets were re-encrypted");
     if encrypts {
-        await_line(place, "the key of encrypted objects is wrapped anew");
+        await_line(place, "key-encryption key rewrapped");
     }
     running.stop();
     fs::remove_file(place.join("d4")).expect("a file");

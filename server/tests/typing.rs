@@ -221,7 +221,7 @@ fn a_wrong_value_in_valid_json_is_told_with_its_line() {
     for (right, wrong, cause, line) in [
         ("\"bob\"", "\"alice\"", "occurs twice", 2),
         ("\"bob's secret\"", "12345678", "in quotes", 3),
-        ("policy", "policies", "none of name", 4),
+        ("policy", "policies", "expected name, secret or policy", 4),
         ("2012", "2021", "Version", 5),
         ("\"Effect\": \"Allow\",", "", "Effect", 6),
         ("/8", "/80", "IpAddress", 8),

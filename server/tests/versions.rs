@@ -54,9 +54,9 @@ fn nodes_of_several_releases_are_one_cluster() {
     // One that has no version in common with the others stays out, and everybody says why.
     drop(new);
     let stranger = node(2, 3, 4);
-    let text = "bring all nodes to releases that have one in common";
-    stranger.await_line(&["it speaks versions 1 to 1", "this node 3 to 4", text]);
-    old.await_line(&["it speaks versions 3 to 4", "this node 1 to 1", text]);
+    let text = "upgrade the nodes to releases with a common version";
+    stranger.await_line(&["the peer supports versions 1 to 1", "this node 3 to 4", text]);
+    old.await_line(&["the peer supports versions 3 to 4", "this node 1 to 1", text]);
     stranger.await_status("GET", "/bucket/of-2", 503);
     old.await_status("GET", "/bucket/of-2", 200);
 
@@ -73,8 +73,8 @@ fn nodes_of_several_releases_are_one_cluster() {
     second.await_line(&[upgraded]);
     drop(third);
     let earlier = node(2, 2, 5);
-    earlier.await_line(&["it speaks versions 6 to 6", "this node 2 to 5", text]);
-    first.await_line(&["it speaks versions 2 to 5", "this node 6 to 6", text]);
+    earlier.await_line(&["the peer supports versions 6 to 6", "this node 2 to 5", text]);
+    first.await_line(&["the peer supports versions 2 to 5", "this node 6 to 6", text]);
     first.await_status("GET", "/bucket/of-2", 200);
 }
 

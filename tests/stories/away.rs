@@ -137,7 +137,7 @@ fn a_node_that_stays_away_is_waited_for_some_seconds_and_only_where_it_is_needed
         let mut outcomes = puts(two_nodes(frames));
         assert!(outcomes.iter().all(|(_, took)| took.as_secs() < 8), "{outcomes:?}");
         outcomes.retain(|(outcome, _)| {
-            outcome.as_ref().is_err_and(|why| why.contains("object's bytes"))
+            outcome.as_ref().is_err_and(|why| why.contains("object's data"))
         });
         assert!(
             !outcomes.is_empty() && outcomes.iter().all(|(_, took)| took.as_secs() >= 4),

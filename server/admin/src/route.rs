@@ -1,9 +1,8 @@
-//! What administrators ask of a node, as MinIO's admin API (version 3) has it: which question a path is,
-//! and the answers, in the JSON that its clients read.
+//! Routes requests of MinIO's admin API (version 3) and builds the JSON of its status reports.
 //!
-//! Who may ask was decided before. Answers come from what the core knows of the drives already, and from
-//! one question to each other node that is connected; nothing is waited for longer than a second, but for
-//! a list of the buckets where that is asked for.
+//! The caller has already authorised the request. Reports use the drive state that the core already
+//! has, and one query to each connected peer. No wait exceeds a second, except for the bucket list
+//! where a report needs it.
 
 use std::rc::Rc;
 

@@ -66,7 +66,7 @@ pub enum Question {
 }
 
 impl Question {
-    /// Whoever asks must be allowed one of these.
+    /// The caller needs permission for one of these actions.
     pub fn actions(&self) -> &'static [Action] {
         match self {
             Self::Info => &[Action::ServerInfo],
@@ -86,10 +86,10 @@ impl Question {
 /// JSON.
 pub type Answer = LocalBoxFuture<'static, basalt_store::Result<String>>;
 
-/// Asks the survey of this node.
+/// Fetches the cycle statistics of this node's usage scanner.
 type AskCycles = Rc<dyn Fn() -> LocalBoxFuture<'static, Cycles>>;
 
-/// Answers on one core.
+/// Builds status reports on one core.
 #[derive(Clone)]
 pub struct Admin {
     store: Store,

@@ -1,9 +1,9 @@
-//! Which settings there are, by MinIO's names, and what each does here.
+//! The catalogue of settings: their MinIO names, defaults, effects and help texts.
 
 use crate::value_format::Form;
 use crate::value_format::Form::{Count, Name, Number, OneOf, Span, Switch, Text};
 
-/// What another than the usual value does.
+/// The effect of a non-default value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {
     /// What its variable of the environment does.
@@ -49,27 +49,27 @@ const fn idle(key: &'static str, usual: &'static str, description: &'static str)
 }
 
 const fn told(key: &'static str, usual: &'static str) -> Setting {
-    idle(key, usual, "it is only shown to whoever asks")
+    idle(key, usual, "the value is only stored and displayed")
 }
 
 /// Older scripts and consoles still set it.
 const fn retired(key: &'static str) -> Setting {
-    Setting { effect: Effect::Retired, ..idle(key, "", "MinIO has given it up") }
+    Setting { effect: Effect::Retired, ..idle(key, "", "deprecated by MinIO") }
 }
 
-const NO_REPLICATION: &str = "one core replicates, 16 keys at a time";
-const TRANSITIONS: &str = "eight versions go to tiers at a time";
-const NO_EVENTS: &str = "the scrub makes no events";
-const NO_JOBS: &str = "there are no batch jobs";
-const MAKES_WAY: &str = "the scrub makes way by how long its reads take; see scanner speed";
+const NO_REPLICATION: &str = "replication runs on one core, 16 keys at a time";
+const TRANSITIONS: &str = "transitions run eight versions at a time";
+const NO_EVENTS: &str = "the scrub emits no events";
+const NO_JOBS: &str = "batch jobs are not supported";
+const MAKES_WAY: &str = "the scrub throttles itself by its read latency; see scanner speed";
 const OWN_HEADERS: &str = "the console has fixed headers";
 
 const fn fixed(key: &'static str, usual: &'static str) -> Setting {
-    let description = "no other value is possible here";
+    let description = "the only supported value is";
     Setting { key, usual, effect: Effect::Refused, is_secret: false, form: Text, description }
 }
 
-/// Every subsystem has it; it is shown where it was set.
+/// A setting of every subsystem, shown only where it is set.
 pub const COMMENT: Setting = told("comment", "");
 
 /// Subsystems that can be there several times, as targets with names of their own.
@@ -78,18 +78,18 @@ const WITH_TARGETS: [&str; 4] =
 const TARGET_CHARACTERS_MAX: usize = 64;
 
 const WEBHOOK: [Setting; 12] = [
-    here("enable", "", "off switches it off"),
-    here("endpoint", "", "the address that documents are posted to"),
-    secret("auth_token", Effect::Here, "the value of the header Authorization"),
+    here("enable", "", "off disables the target"),
+    here("endpoint", "", "URL that entries are posted to"),
+    secret("auth_token", Effect::Here, "value of the Authorization header"),
     fixed("client_cert", ""),
     fixed("client_key", ""),
     fixed("proxy", ""),
-    here("batch_size", "1", "documents of one request, each on a line"),
-    here("queue_size", "100000", "documents that may wait on a node; what comes then is lost"),
-    here("queue_dir", "", "a directory on each node, where documents wait over a restart"),
-    here("max_retry", "0", "attempts after the first; 0 for no end"),
-    here("retry_interval", "3s", "the first pause between two attempts, which grows to a minute"),
-    here("http_timeout", "5s", "how long an attempt may take"),
+    here("batch_size", "1", "maximum entries per request, one per line"),
+    here("queue_size", "100000", "maximum queued entries per node; further entries are dropped"),
+    here("queue_dir", "", "directory on each node that keeps queued entries across restarts"),
+    here("max_retry", "0", "maximum retries after the first attempt; 0 for unlimited"),
+    here("retry_interval", "3s", "initial delay between attempts; it grows to one minute"),
+    here("http_timeout", "5s", "timeout of each attempt"),
 ];
 
 pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
@@ -98,36 +98,44 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
         description: "name and region of the deployment",
         settings: &[
             told("name", "").of(Name),
-            here("region", "", "region that clients sign for; any by default").of(Name),
+            here(
+                "region",
+                "",
+                "region that clients must sign for; by default any region is accepted",
+            )
+            .of(Name),
         ],
     },
     Subsystem {
         name: "region",
-        description: "the older place of the region",
-        settings: &[
-            here("name", "", "region that clients sign for, where site names none").of(Name)
-        ],
+        description: "legacy region setting",
+        settings: &[here(
+            "name",
+            "",
+            "region that clients must sign for, if site region is not set",
+        )
+        .of(Name)],
     },
     Subsystem {
         name: "api",
-        description: "what clients may ask, and for how long uploads rest",
+        description: "request limits, CORS and expiry of idle multipart uploads",
         settings: &[
-            here("requests_max", "0", "S3 requests at once, divided among the nodes; 0 for any")
-                .of(Count),
+            here(
+                "requests_max",
+                "0",
+                "maximum concurrent S3 requests, divided among the nodes; 0 for unlimited",
+            )
+            .of(Count),
             idle(
                 "cluster_deadline",
                 "10s",
-                "health is told from what a node knows, without waiting",
+                "health checks use the node's current state and never wait",
             )
             .of(Span),
-            here(
-                "cors_allow_origin",
-                "*",
-                "origins that browsers may ask from, separated by commas",
-            ),
-            idle("remote_transport_deadline", "2h", "no request is handed on to another server")
+            here("cors_allow_origin", "*", "comma-separated origins allowed to make CORS requests"),
+            idle("remote_transport_deadline", "2h", "requests are never proxied to another server")
                 .of(Span),
-            idle("list_quorum", "strict", "listings always ask a quorum")
+            idle("list_quorum", "strict", "listings always read from a quorum")
                 .of(OneOf(&["strict", "optimal", "reduced", "disk", "auto"])),
             idle("replication_priority", "auto", NO_REPLICATION)
                 .of(OneOf(&["slow", "fast", "auto"])),
@@ -137,9 +145,13 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
             here(
                 "stale_uploads_cleanup_interval",
                 "6h",
-                "how often it is looked for uploads that rest",
+                "interval between scans for idle multipart uploads",
             ),
-            here("stale_uploads_expiry", "24h", "how long a multipart upload may rest"),
+            here(
+                "stale_uploads_expiry",
+                "24h",
+                "idle time after which a multipart upload is aborted",
+            ),
             idle(
                 "delete_cleanup_interval",
                 "5m",
@@ -147,10 +159,11 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
             )
             .of(Span),
             retired("disable_odirect").of(Switch),
-            idle("odirect", "on", "direct I/O is used wherever a file system has it").of(Switch),
+            idle("odirect", "on", "direct I/O is used wherever the file system supports it")
+                .of(Switch),
             fixed("gzip_objects", "off"),
             fixed("root_access", "on"),
-            idle("sync_events", "off", "no request waits for a target").of(Switch),
+            idle("sync_events", "off", "requests never wait for event delivery").of(Switch),
             fixed("object_max_versions", "9223372036854775807"),
             retired("requests_deadline").of(Span),
             retired("ready_deadline").of(Span),
@@ -160,33 +173,36 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
     },
     Subsystem {
         name: "storage_class",
-        description: "parity of objects that are written from now on",
+        description: "parity of newly written objects",
         settings: &[
-            here("standard", "", "parity of STANDARD, as EC:4"),
-            here("rrs", "", "parity of REDUCED_REDUNDANCY, as EC:2"),
+            here("standard", "", "parity of STANDARD, such as EC:4"),
+            here("rrs", "", "parity of REDUCED_REDUNDANCY, such as EC:2"),
             idle(
                 "optimize",
                 "availability",
-                "parity is never raised for drives that are away: they get their shards later",
+                "parity is never raised for offline drives; their shards are healed later",
             )
             .of(OneOf(&["availability", "capacity"])),
-            idle("inline_block", "", "the format says which objects are small"),
+            idle("inline_block", "", "the drive format fixes the size limit for inline objects"),
         ],
     },
     Subsystem {
         name: "heal",
-        description: "how drives are verified in the background",
+        description: "background scrubbing of drives",
         settings: &[
-            here("bitrotscan", "on", "on, off, or the months that a pass may take, as 12m"),
+            here(
+                "bitrotscan",
+                "on",
+                "on, off, or the duration of a scrub pass in months, such as 12m",
+            ),
             idle("max_sleep", "250ms", MAKES_WAY).of(Span),
             idle("max_io", "100", MAKES_WAY).of(Count),
-            idle("drive_workers", "", "a new drive is filled by a fixed number of keys at a time")
-                .of(Count),
+            idle("drive_workers", "", "a drive heals a fixed number of keys at a time").of(Count),
         ],
     },
     Subsystem {
         name: "scanner",
-        description: "how fast drives are verified and lifecycle rules applied",
+        description: "speed of scrubbing and lifecycle processing",
         settings: &[
             here("speed", "default", "slowest, slow, default, fast or fastest")
                 .of(OneOf(&["fastest", "fast", "default", "slow", "slowest"])),
@@ -200,39 +216,42 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
     },
     Subsystem {
         name: "drive",
-        description: "when a drive is given up",
-        settings: &[
-            idle("max_timeout", "30s", "a drive is judged by how fast the others answer").of(Span)
-        ],
+        description: "drive timeouts",
+        settings: &[idle(
+            "max_timeout",
+            "30s",
+            "a drive's latency is judged relative to the other drives",
+        )
+        .of(Span)],
     },
     Subsystem {
         name: "identity_openid",
-        description: "people whom a provider of OpenID Connect knows",
+        description: "sign-in through an OpenID Connect provider",
         settings: &[
-            here("enable", "", "off switches the provider off, and ends its sessions"),
-            here("display_name", "", "what browsers are shown as its name"),
+            here("enable", "", "off disables the provider and ends its sessions"),
+            here("display_name", "", "provider name shown on the sign-in page"),
             here(
                 "config_url",
                 "",
-                "its discovery document: https://…/.well-known/openid-configuration",
+                "URL of the discovery document: https://…/.well-known/openid-configuration",
             ),
-            here("client_id", "", "for whom its tokens have to be made"),
+            here("client_id", "", "client ID that tokens must be issued for"),
             secret(
                 "client_secret",
                 Effect::Here,
-                "by which this server redeems the codes of browsers",
+                "client secret for redeeming authorization codes in browser sign-in",
             ),
-            here("claim_name", "policy", "the claim of a token that names policies"),
-            here("claim_userinfo", "", "on takes claims of the provider's userinfo too"),
-            here("role_policy", "", "policies of everybody whom it knows, in place of a claim"),
-            here("claim_prefix", "", "stands before the claim's name"),
-            here("redirect_uri", "", "where browsers come back: https://…/oauth_callback"),
+            here("claim_name", "policy", "token claim that lists the user's policies"),
+            here("claim_userinfo", "", "on also reads claims from the userinfo endpoint"),
+            here("role_policy", "", "policies for all users of the provider, instead of a claim"),
+            here("claim_prefix", "", "prefix added to claim_name"),
+            here("redirect_uri", "", "callback URL for browser sign-in: https://…/oauth_callback"),
             here(
                 "redirect_uri_dynamic",
                 "off",
-                "on has them come back to the host that they asked",
+                "on builds the callback URL from the host that the browser requested",
             ),
-            here("scopes", "", "asked for when a browser signs in: openid,profile,email"),
+            here("scopes", "", "scopes requested in browser sign-in, such as openid,profile,email"),
             told("vendor", ""),
             told("keycloak_realm", ""),
             told("keycloak_admin_url", ""),
@@ -242,63 +261,78 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
     },
     Subsystem {
         name: "identity_ldap",
-        description: "people whom a directory knows that is asked by LDAP",
+        description: "sign-in through an LDAP directory",
         settings: &[
-            here("enable", "", "off switches the directory off, and ends its sessions"),
-            here("server_addr", "", "host and port; 636 by default"),
+            here("enable", "", "off disables LDAP sign-in and ends its sessions"),
+            here("server_addr", "", "host and port of the LDAP server; the default port is 636"),
             fixed("srv_record_name", ""),
             here(
                 "user_dn_search_base_dn",
                 "",
-                "where people are, as ou=people,dc=corp; several with ;",
+                "semicolon-separated base DNs for user searches, such as ou=people,dc=corp",
             ),
-            here("user_dn_search_filter", "", "finds one of them by name, as (uid=%s)"),
+            here(
+                "user_dn_search_filter",
+                "",
+                "filter that finds a user by login name, such as (uid=%s)",
+            ),
             told("user_dn_attributes", ""),
-            here("group_search_filter", "", "finds the groups of somebody, as (member=%d)"),
-            here("group_search_base_dn", "", "where groups are"),
-            here("tls_skip_verify", "off", "on takes whatever certificate the server has"),
-            here("server_insecure", "off", "on speaks without TLS"),
-            here("server_starttls", "off", "on begins TLS on a plain connection"),
-            here("lookup_bind_dn", "", "the account that looks people up"),
-            secret("lookup_bind_password", Effect::Here, "its password"),
+            here(
+                "group_search_filter",
+                "",
+                "filter that finds a user's groups, such as (member=%d)",
+            ),
+            here("group_search_base_dn", "", "base DNs for group searches"),
+            here("tls_skip_verify", "off", "on skips verification of the server's certificate"),
+            here("server_insecure", "off", "on connects without TLS"),
+            here("server_starttls", "off", "on upgrades a plain connection with StartTLS"),
+            here("lookup_bind_dn", "", "DN of the account used for lookups"),
+            secret("lookup_bind_password", Effect::Here, "password of the lookup account"),
         ],
     },
     Subsystem {
         name: "audit_webhook",
-        description: "where an account of each request is sent",
+        description: "webhook that receives an audit entry for each request",
         settings: &WEBHOOK,
     },
     Subsystem {
         name: "logger_webhook",
-        description: "where warnings and errors of the log are sent",
+        description: "webhook that receives logged warnings and errors",
         settings: &WEBHOOK,
     },
     Subsystem {
         name: "notify_webhook",
-        description: "where events of buckets are sent",
+        description: "webhook that receives bucket events",
         settings: &[
-            here("enable", "", "off switches it off"),
-            here("endpoint", "", "the address that events are posted to"),
+            here("enable", "", "off disables the target"),
+            here("endpoint", "", "URL that events are posted to"),
             secret("auth_token", Effect::Here, "a bearer token, or a scheme and a token"),
-            here("queue_limit", "0", "events that may wait on a node; 0 for 100000").of(Count),
-            here("queue_dir", "", "a directory on each node, where events wait over a restart"),
+            here("queue_limit", "0", "maximum queued events per node; 0 means 100000").of(Count),
+            here(
+                "queue_dir",
+                "",
+                "directory on each node that keeps queued events across restarts",
+            ),
             fixed("client_cert", ""),
             fixed("client_key", ""),
         ],
     },
     Subsystem {
         name: "subnet",
-        description: "MinIO's support, which this server does not call",
+        description: "MinIO's support service, which this server never contacts",
         settings: &[fixed("license", ""), fixed("api_key", ""), fixed("proxy", "")],
     },
     Subsystem {
         name: "callhome",
-        description: "MinIO's support, which this server does not call",
-        settings: &[fixed("enable", "off"), idle("frequency", "24h", "nobody is called").of(Span)],
+        description: "MinIO's support service, which this server never contacts",
+        settings: &[
+            fixed("enable", "off"),
+            idle("frequency", "24h", "this server never calls home").of(Span),
+        ],
     },
     Subsystem {
         name: "batch",
-        description: "jobs in the background",
+        description: "batch jobs",
         settings: &[
             idle("replication_workers_wait", "0ms", NO_JOBS).of(Span),
             idle("keyrotation_workers_wait", "0ms", NO_JOBS).of(Span),
@@ -307,15 +341,15 @@ pub(crate) const SUBSYSTEMS: &[Subsystem] = &[
     },
     Subsystem {
         name: "ilm",
-        description: "jobs of lifecycle rules",
+        description: "lifecycle workers",
         settings: &[
             idle("transition_workers", "100", TRANSITIONS).of(Count),
-            idle("expiration_workers", "100", "expiry goes by scanner speed").of(Count),
+            idle("expiration_workers", "100", "scanner speed sets the pace of expiry").of(Count),
         ],
     },
     Subsystem {
         name: "browser",
-        description: "headers of the console",
+        description: "HTTP headers of the console",
         settings: &[
             idle("csp_policy", "", OWN_HEADERS),
             idle("hsts_seconds", "0", OWN_HEADERS).of(Count),
@@ -346,7 +380,7 @@ const ABSENT: [&str; 16] = [
     "policy_plugin",
 ];
 
-/// Of `subsystem` or `subsystem:target`.
+/// Whether `subsystem` or `subsystem:target` names an unsupported MinIO subsystem.
 pub(crate) fn is_absent(name: &str) -> bool {
     ABSENT.contains(&name.split_once(':').map_or(name, |(subsystem, _)| subsystem))
 }
@@ -355,12 +389,12 @@ pub fn subsystems() -> &'static [Subsystem] {
     SUBSYSTEMS
 }
 
-/// By its name.
+/// Looks up a subsystem by name.
 pub fn subsystem(name: &str) -> Option<&'static Subsystem> {
     SUBSYSTEMS.iter().find(|subsystem| subsystem.name == name)
 }
 
-/// What settings are of: a subsystem itself, or one of its targets.
+/// A group of settings: a subsystem or one of its targets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Section<'a> {
     pub subsystem: &'static Subsystem,
@@ -390,14 +424,15 @@ impl<'a> Section<'a> {
         if self.target.is_empty() { name.to_owned() } else { format!("{name}:{}", self.target) }
     }
 
-    /// The variable of the environment that says the same, without its prefix.
+    /// The setting's environment variable, without its prefix.
     pub fn variable(&self, setting: &Setting) -> String {
         let name = format!("{}_{}", self.subsystem.name, setting.key).to_ascii_uppercase();
         if self.target.is_empty() { name } else { format!("{name}_{}", self.target) }
     }
 }
 
-/// Whether a variable of the environment, without its prefix, says what a setting says that has an effect.
+/// Whether an environment variable, without its prefix, corresponds to a setting that has an
+/// effect.
 pub fn is_variable(name: &str) -> bool {
     let mut found = SUBSYSTEMS.iter().filter_map(|subsystem| subsystem.of_variable(name));
     found.any(|(setting, _)| setting.has_effect())
@@ -412,7 +447,7 @@ impl Subsystem {
         WITH_TARGETS.contains(&self.name)
     }
 
-    /// What a variable of the environment sets, and of which target.
+    /// The setting and target that an environment variable sets.
     pub fn of_variable<'a>(&self, name: &'a str) -> Option<(&'static Setting, &'a str)> {
         let behind = |name: &'a str, word: &str| {
             let (head, rest) = name.split_at_checked(word.len())?;
@@ -434,13 +469,13 @@ impl Setting {
         Self { form, ..self }
     }
 
-    /// What `mc` shows of it: the kind of its value, and what it does.
+    /// The value type and description that `mc` shows.
     pub fn help(&self) -> (&'static str, String) {
         let Self { description, usual, .. } = self;
         let text = match self.effect {
             Effect::Here => (*description).to_owned(),
             Effect::Nothing | Effect::Retired => format!("no effect: {description}"),
-            Effect::Refused => format!("{description} than {usual:?}"),
+            Effect::Refused => format!("{description} {usual:?}"),
         };
         (self.form.name(), text)
     }

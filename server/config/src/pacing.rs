@@ -71,7 +71,7 @@ pub fn upload_rest(environment: &Environment) -> Result<UploadRest, Refusal> {
 /// Between two looks of somebody who rests at the setting that says how long.
 const GLANCE: Duration = Duration::from_secs(1);
 
-/// Rests so long, or until the setting `has_changed` that said so.
+/// Sleeps for `left`, or until the setting that gave this duration `has_changed`.
 pub async fn rest_for(clock: &impl Clock, mut left: Duration, has_changed: impl Fn() -> bool) {
     loop {
         clock.sleep(left.min(GLANCE)).await;

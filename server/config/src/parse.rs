@@ -3,8 +3,8 @@
 use crate::environment::Environment;
 use basalt_engine::seam::Clock;
 
-/// The value of a variable that the first release passed over. One that `read` does not understand is passed over still,
-/// so that no upgrade ends in a node that does not start.
+/// Reads a variable that format 1 builds ignored. A value that `read` rejects is still ignored,
+/// with a warning, so that an upgraded node always starts.
 pub fn understood<T>(
     environment: &Environment,
     name: &str,
@@ -15,13 +15,13 @@ pub fn understood<T>(
     if value.is_none() {
         let (name, value) = (variable.name, variable.value);
         tracing::warn!(
-            "{name}={value} cannot be understood and has no effect: see `basalt manual settings`"
+            "{name}={value} is not valid and has no effect: see `basalt manual settings`"
         );
     }
     value
 }
 
-/// A switch as MinIO writes it.
+/// Parses a boolean in MinIO's notation.
 pub fn is_on(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "on" | "true" | "1" | "enable" | "enabled" | "yes" => Ok(true),

@@ -1,5 +1,5 @@
-//! What was set, as it is kept: a JSON document of subsystems and their targets, with the secrets in it sealed by the
-//! keys that seal users' secrets.
+//! The stored form of the settings: a JSON document of subsystems and their targets. Secrets in it
+//! are encrypted with the same keyring as users' secrets.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Section, Setting};
 
-/// By section and key. What was not set has its usual value.
+/// Values by section and key. An absent setting has its default.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Stored(pub(crate) BTreeMap<String, BTreeMap<String, Value>>);
 
@@ -44,7 +44,7 @@ pub trait SecretCipher {
 }
 
 impl Stored {
-    /// The value of a setting that is no secret, or is an opened one.
+    /// The value of a setting, unless it is a secret that is still encrypted.
     pub fn get(&self, section: &str, key: &str) -> Option<&str> {
         match self.0.get(section)?.get(key)? {
             Value::Plain(text) => Some(text),
@@ -63,7 +63,7 @@ impl Stored {
         self.0.keys().filter_map(|name| Section::parse(name))
     }
 
-    /// Those that have an effect here: the variable of the same meaning, what they are called, and their values.
+    /// The settings that have an effect, each as its environment variable, name and value.
     pub fn as_variables(&self) -> impl Iterator<Item = (String, String, &str)> {
         self.sections().flat_map(|section| {
             let name = section.name();
@@ -95,7 +95,7 @@ impl Stored {
         }
     }
 
-    /// Opens its secrets. One that does not open is left as it is.
+    /// Decrypts the secrets. One that cannot be decrypted is left unchanged.
     pub fn open(&mut self, keys: &impl SecretCipher) {
         self.each(|name, value| {
             if let Value::Sealed { sealed } = value
@@ -106,7 +106,7 @@ impl Stored {
         });
     }
 
-    /// Seals what is open, so that it can be written.
+    /// Encrypts the plain-text secrets so that the settings can be written.
     pub fn seal(&mut self, keys: &impl SecretCipher) {
         self.each(|name, value| {
             if let Value::Secret(secret) = value {
@@ -124,7 +124,7 @@ impl Stored {
         values.any(|value| matches!(value, Value::Sealed { .. }))
     }
 
-    /// Seals anew what an older key has sealed, and says how many secrets that were.
+    /// Re-encrypts the secrets that use an older key and returns their number.
     pub fn seal_anew(&mut self, keys: &impl SecretCipher) -> usize {
         let mut count = 0;
         self.each(|name, value| {

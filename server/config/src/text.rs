@@ -1,4 +1,4 @@
-//! Settings as text, as `mc admin config` writes and reads them: a line for each subsystem, `api requests_max=0 …`.
+//! The text format of `mc admin config`: one line per subsystem, such as `api requests_max=0 …`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -11,7 +11,7 @@ use crate::stored::Stored;
 const USUAL_OF_MINIO: (&str, &str, &str) = ("heal", "bitrotscan", "off");
 
 impl Stored {
-    /// What lines say is added.
+    /// Returns these settings with the lines applied.
     pub fn with(&self, text: &str) -> Result<Self, String> {
         let mut stored = self.clone();
         let mut says_something = lines(text).any(leaves_off);
@@ -29,7 +29,11 @@ impl Stored {
                 says_something = true;
             }
         }
-        if says_something { Ok(stored) } else { Err("it sets nothing: write key=value".to_owned()) }
+        if says_something {
+            Ok(stored)
+        } else {
+            Err("nothing to set: specify key=value".to_owned())
+        }
     }
 
     /// As [`Self::with`], of an export, which names every setting.
@@ -52,7 +56,7 @@ impl Stored {
         Ok(stored)
     }
 
-    /// `text` names a subsystem or a target of it, and perhaps keys.
+    /// Returns these settings without the subsystem, target or keys that `text` names.
     pub fn without(&self, text: &str) -> Result<Self, String> {
         let mut stored = self.clone();
         for line in lines(text).filter(|line| !is_absent(split(line).0)) {
@@ -69,7 +73,7 @@ impl Stored {
         Ok(stored)
     }
 
-    /// The first target that the lines name and of which nothing was set.
+    /// The first target in the lines that is not configured.
     pub fn missing_target<'a>(&self, text: &'a str) -> Option<&'a str> {
         lines(text).map(|line| split(line).0).find(|name| match Section::parse(name) {
             Some(section) => !section.target.is_empty() && !self.has(&section.name()),
@@ -87,10 +91,13 @@ impl Stored {
     fn add(&mut self, section: &Section<'_>, key: &str, value: String) -> Result<(), String> {
         let setting = known(section, key)?;
         if setting.effect == Effect::Refused && value != setting.usual {
-            return Err(format!("{} {key}={value} is not possible here", section.name()));
+            return Err(format!("{} {key}={value} is not supported", section.name()));
         }
         if let Err(wanted) = setting.form.check(&value) {
-            return Err(format!("{} {key}={value} cannot be: write {wanted}", section.name()));
+            return Err(format!(
+                "{} {key}={value} is not valid: expected {wanted}",
+                section.name()
+            ));
         }
         self.set(section, setting, value);
         Ok(())
@@ -153,7 +160,7 @@ impl Stored {
         Ok(lines.collect())
     }
 
-    /// Of which something was set, here or in the environment; and the subsystem itself, which is the first.
+    /// The targets configured in the store or the environment. The first is the subsystem itself.
     pub fn targets(&self, subsystem: &Subsystem, environment: &Environment) -> BTreeSet<String> {
         let stored = self.sections().filter(|section| section.subsystem.name == subsystem.name);
         let stored = stored.map(|section| section.target.to_owned());
@@ -210,13 +217,13 @@ fn quoted(value: &str) -> String {
     }
 }
 
-/// Without comments and blank ones. Files may come from Windows.
+/// The lines that are neither comments nor empty. Accepts files saved on Windows.
 pub fn lines(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
     lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// What the lines are about, as far as this server has it.
+/// The supported sections that the lines name.
 pub fn sections(text: &str) -> impl Iterator<Item = Section<'_>> {
     lines(text).filter_map(|line| Section::parse(split(line).0))
 }
@@ -240,7 +247,7 @@ fn named(line: &str) -> Result<(Section<'_>, &str), String> {
 
 pub fn unknown(name: &str) -> String {
     match is_absent(name) {
-        true => format!("this server does not have MinIO's sub-system {name}: leave it out"),
+        true => format!("MinIO's sub-system {name} is not supported: omit it"),
         false => format!("unknown sub-system {name}"),
     }
 }
@@ -258,7 +265,8 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
         let end = rest.find(['=', ' ', '\t']).unwrap_or(rest.len());
         let (word, after) = rest.split_at(end);
         let Some(value) = after.strip_prefix('=') else {
-            let (_, last) = pairs.last_mut().ok_or_else(|| format!("{word:?} is no key=value"))?;
+            let (_, last) =
+                pairs.last_mut().ok_or_else(|| format!("{word:?} is not of the form key=value"))?;
             last.push(' ');
             last.push_str(word);
             rest = after.trim_start();

@@ -1,5 +1,5 @@
-//! What the value of a setting has to look like when it is set. One without effect here is held to it as well: who
-//! mistypes it is told, and an export can go back to MinIO.
+//! Validates the format of setting values. Settings without effect are validated too, so that typos
+//! are reported and MinIO can import an export.
 
 use basalt_wire::duration::nanos;
 
@@ -17,7 +17,7 @@ pub enum Form {
 }
 
 impl Form {
-    /// In the words of `mc`'s help.
+    /// The type name in `mc`'s help.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Text | Self::Name | Self::OneOf(_) => "string",
@@ -27,7 +27,7 @@ impl Form {
         }
     }
 
-    /// Fails with what is wanted. An empty value says nothing.
+    /// Fails with a description of the expected format. An empty value is always accepted.
     pub(crate) fn check(self, value: &str) -> Result<(), String> {
         let (fits, wanted) = match self {
             Self::Text => return Ok(()),
@@ -35,13 +35,14 @@ impl Form {
                 let is_plain = |one: char| one.is_ascii_alphanumeric() || matches!(one, '-' | '_');
                 let rest = value.strip_prefix(|one: char| one.is_ascii_alphabetic());
                 let fits = rest.is_some_and(|rest| !rest.is_empty() && rest.chars().all(is_plain));
-                (fits, "a letter and then letters, digits, - or _, as eu-west-1".to_owned())
+                (fits, "a letter followed by letters, digits, - or _, such as eu-west-1".to_owned())
             }
-            Self::Count => (value.parse::<u64>().is_ok(), "a whole number from 0 on".to_owned()),
+            Self::Count => (value.parse::<u64>().is_ok(), "a non-negative whole number".to_owned()),
             Self::Number => (value.parse().is_ok_and(f64::is_finite), "a number".to_owned()),
-            Self::Span => {
-                (nanos(value).is_some(), "a time with its unit, as 250ms or 1h30m".to_owned())
-            }
+            Self::Span => (
+                nanos(value).is_some(),
+                "a duration with a unit, such as 250ms or 1h30m".to_owned(),
+            ),
             Self::Switch => {
                 let words = ["on", "off", "true", "false", "enabled", "disabled", "1", "0"];
                 (words.iter().any(|word| word.eq_ignore_ascii_case(value)), "on or off".to_owned())

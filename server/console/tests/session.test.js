@@ -420,9 +420,9 @@ test("MINIO_BROWSER=off leaves it out", async (t) => {
 test("a node whose console address is taken serves S3, and the console once it is free", async (t) => {
   const env = { MINIO_BROWSER_REDIRECT_URL: "https://basalt.test/ui/" };
   const other = await started(t, { consolePort: new URL(node.console).port, env });
-  await until("it warns", () => other.log.includes("there is no console until"));
+  await until("it warns", () => other.log.includes("the console cannot listen on"));
   await node.stop();
-  await until("it listens", () => other.log.includes("the console listens now"));
+  await until("it listens", () => other.log.includes("the console is now listening"));
   assert.equal(
     (await fetch(other.url, AS_BROWSER)).headers.get("location"),
     env.MINIO_BROWSER_REDIRECT_URL,

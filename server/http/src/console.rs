@@ -1,8 +1,8 @@
-//! The console as far as it needs no request: where it is, its files, its sessions, the figures of its graphs.
-//! `s3/console` serves it; the sources of its pages are in `server/console`.
+//! The parts of the console that are independent of requests: its address, assets, sessions and
+//! graph history.
 //!
-//! It always has a port, and so an origin, of its own: objects on the port of S3 may be pages with scripts. Nothing
-//! that is wrong with the console's settings keeps a node from serving S3.
+//! The console always has its own port, and thus its own origin, because objects on the S3 port may
+//! be pages with scripts. Invalid console settings never stop a node from serving S3.
 
 pub(crate) mod assets;
 pub mod history;
@@ -23,7 +23,7 @@ use http::uri::Authority;
 /// Ports that Linux gives to no outgoing connection: the first, and how many of them are used.
 const SPARE_PORTS: (u16, u16) = (61_000, 4_000);
 
-/// Where browsers find the console of this node. Clones learn together where it listens.
+/// The address of this node's console. Clones share the address that it listens on.
 #[derive(Clone, Debug)]
 pub struct Site {
     /// What the operator has named.
@@ -42,7 +42,7 @@ pub struct Site {
 }
 
 impl Site {
-    /// `None`: the console is switched off.
+    /// Reads the console's settings; `None` if the console is disabled.
     pub fn decide(
         (mut named, clients): (Option<SocketAddr>, SocketAddr),
         topology: &Topology,
@@ -56,14 +56,15 @@ impl Site {
         let is_of_node = |port| topology.nodes.iter().any(|node| node.port == port);
         if let Some(address) = named.take_if(|address| is_of_node(address.port())) {
             warnings.push(format!(
-                "the console does not listen on {address}: a node has this port; name another with \
-                 --console-address"
+                "the console cannot listen on {address}: a node uses this port; choose another \
+                 with --console-address"
             ));
         }
         let mut url = environment.get("BROWSER_REDIRECT_URL");
         if let Some(wrong) = url.take_if(|url| PublicUrl::parse(url.value).is_none()) {
             warnings.push(format!(
-                "{}={} has no effect: it is no address; write it as https://console.example.com",
+                "{}={} has no effect: it is not a valid URL; use the form \
+                 https://console.example.com",
                 wrong.name, wrong.value
             ));
         }
@@ -81,8 +82,8 @@ impl Site {
         })
     }
 
-    /// Where it would listen, the best first. Unless one is named, the port is the same at every start if it is free,
-    /// and is not next to that of S3, where the next node of this machine may want to listen.
+    /// Candidate listen addresses, best first. The default port is the same at every start if it is
+    /// free. It is not adjacent to the S3 port, where another node on this machine may listen.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let usual = SPARE_PORTS.0 + self.clients.port() % SPARE_PORTS.1;
         match self.named {
@@ -103,13 +104,14 @@ impl Site {
         self.url.as_deref()
     }
 
-    /// For a browser that has reached S3 at this host. `None` while the console does not listen.
+    /// The console URL for a browser that reached S3 at this host. `None` while the console is not
+    /// listening.
     pub(crate) fn url_of_console(&self, scheme: &str, host: &Authority) -> Option<String> {
         let beside = beside(scheme, (host, self.clients.ip()), self.listening()?);
         Some(self.url.clone().unwrap_or(beside))
     }
 
-    /// For a browser that has reached the console at this host.
+    /// The S3 URL for a browser that reached the console at this host.
     pub(crate) fn url_of_s3(&self, scheme: &str, host: &Authority) -> String {
         beside(scheme, (host, self.named.unwrap_or(self.clients).ip()), self.clients)
     }
@@ -123,7 +125,7 @@ fn beside(scheme: &str, (host, own): (&Authority, IpAddr), other: SocketAddr) ->
     }
 }
 
-/// The host of an address. Browsers write it in lower case, and leave out the usual port.
+/// The host of a URL as browsers send it: in lower case and without the default port.
 pub(crate) fn host_as_sent(url: &str) -> Option<String> {
     let uri: Uri = url.to_ascii_lowercase().parse().ok()?;
     let usual = if uri.scheme_str()? == "https" { ":443" } else { ":80" };

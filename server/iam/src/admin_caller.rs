@@ -1,5 +1,6 @@
-//! Who asks for administration, and whether it may. Nothing here decides what policies say; it says which
-//! actions a call needs, and where somebody needs none because it is about itself.
+//! The caller of an admin request and its permission checks. This module decides which actions a
+//! call needs, and when callers need none because they act on themselves. Policies are evaluated
+//! elsewhere.
 
 use basalt_wire::admin::error::{Reason, Refusal};
 
@@ -20,7 +21,7 @@ pub struct Asking<'a> {
     pub verdict: &'a dyn Fn(Action, About) -> Verdict,
 }
 
-/// What an action is about that policies may ask for.
+/// Details of an action that policy conditions can test.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum About {
     Deployment,
@@ -35,7 +36,7 @@ impl Asking<'_> {
         (self.verdict)(action, About::Deployment) == Verdict::Allowed
     }
 
-    /// Fails unless one of them is allowed.
+    /// Fails unless one of the actions is allowed.
     pub fn check(&self, actions: &[Action]) -> Result<(), Refusal> {
         match actions.iter().any(|action| self.may(*action)) {
             true => Ok(()),
@@ -43,8 +44,8 @@ impl Asking<'_> {
         }
     }
 
-    /// As [`Self::check`], where everybody's are asked for. Refused in MinIO's very words: by them `mc` knows that it
-    /// may still ask for those of its own user.
+    /// As [`Self::check`], for a request about all users. The error has MinIO's exact text, on
+    /// which `mc` retries for its own user only.
     pub fn check_for_all(&self, actions: &[Action]) -> Result<(), Refusal> {
         self.check(actions).map_err(|_| Reason::AccessDenied.into())
     }
@@ -62,12 +63,12 @@ impl Asking<'_> {
         }
     }
 
-    /// As [`Self::check`]; about itself somebody may do whatever is not denied.
+    /// As [`Self::check`], but callers may act on their own user unless a policy denies it.
     pub fn check_about(&self, user: &str, action: Action) -> Result<(), Refusal> {
         self.check_for(user, action, About::Deployment)
     }
 
-    /// As [`Self::check_about`], where policies are told more.
+    /// As [`Self::check_about`], with additional condition values.
     pub fn check_for(&self, user: &str, action: Action, about: About) -> Result<(), Refusal> {
         match (self.verdict)(action, about) {
             Verdict::Allowed => Ok(()),

@@ -1,5 +1,4 @@
-//! Who there is beside root: users, groups, policies and access keys, kept in the store itself; and what guests may do,
-//! who are known to a provider alone.
+//! The IAM store: users, groups, policies and access keys, and the permissions of federated users.
 //!
 //! Each is a value of the deployment (`object/value.rs`), changed by whoever read it last. Secrets are sealed at
 //! rest ([`keyring`]). Every core remembers whom it looked up, for as long as nothing changes: [`cache`] says how a
@@ -49,18 +48,19 @@ pub enum Error {
     #[error(transparent)]
     Store(#[from] basalt_store::Error),
     #[error(
-        "the secrets of users were sealed under another key: start once with what was set before, be it root credentials \
-         in BASALT_ROOT_USER_OLD and BASALT_ROOT_PASSWORD_OLD, or MINIO_KMS_SECRET_KEY in BASALT_KMS_SECRET_KEY_OLD"
+        "user secrets were encrypted with another key: start once with the previous root \
+         credentials in BASALT_ROOT_USER_OLD and BASALT_ROOT_PASSWORD_OLD, or the previous \
+         MINIO_KMS_SECRET_KEY in BASALT_KMS_SECRET_KEY_OLD"
     )]
     Sealed,
     /// A later release may have written it.
-    #[error("{what} cannot be understood: {reason}")]
+    #[error("{what} cannot be read: {reason}")]
     Unclear { what: String, reason: String },
 }
 
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why nothing was changed.
+/// Why an update was not applied.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Unchanged<E> {
     /// Whoever wanted the change does not want it any more, having seen what is there.
@@ -74,7 +74,7 @@ impl<E, F: Into<Error>> From<F> for Unchanged<E> {
     }
 }
 
-/// The identities as one core sees them. Clones share what is remembered.
+/// One core's handle on the IAM store. Clones share the cache.
 pub struct Identities {
     store: Store,
     /// The access key of root, whose further keys have no user.
@@ -86,7 +86,7 @@ pub struct Identities {
     known: Rc<Known>,
 }
 
-/// Users who are not kept here but declared in a file, by access key.
+/// The users from the users file, by access key.
 pub type Declared = BTreeMap<String, Rc<Subject>>;
 
 impl Clone for Identities {
@@ -132,7 +132,7 @@ impl Identities {
         }
     }
 
-    /// All of a kind, by name. Their secrets stay sealed, and are empty here.
+    /// All records of a kind, by name. Secrets are not decrypted and are left empty.
     pub async fn list<T: Kept>(&self) -> Result<Vec<(String, T)>> {
         let (mut found, mut values) = (Vec::new(), self.store.each_value(T::FOLDER));
         while let Some((name, bytes)) = values.next(&self.store).await? {
@@ -142,8 +142,8 @@ impl Identities {
         Ok(found)
     }
 
-    /// As [`Self::list`], of those in which one of these texts stands, wherever that is. Of very many, few are looked
-    /// into.
+    /// As [`Self::list`], for the records that contain one of these strings anywhere. Other records
+    /// are not decoded, which keeps large lists cheap.
     pub async fn list_with<T: Kept>(&self, texts: &[&str]) -> Result<Vec<(String, T)>> {
         let written = |text: &&str| serde_json::to_vec(text).expect("a text");
         // What is root's may stand under a name that it had before.
@@ -170,8 +170,8 @@ impl Identities {
         Ok(found)
     }
 
-    /// Puts what `change` makes of the present one in its place; none removes it. `change` is asked again where
-    /// somebody else was faster.
+    /// Replaces a record with the result of `change`; `None` removes it. `change` runs again after
+    /// a concurrent update.
     pub async fn change<T: Kept, E>(
         &self,
         name: &str,
@@ -207,7 +207,7 @@ impl Identities {
         if let Some(sealed) = sealed {
             let what = name_of::<T>(name);
             let secret = self.keys().await?.open(&what, &sealed);
-            let reason = "its secret does not open".to_owned();
+            let reason = "its secret cannot be decrypted".to_owned();
             value.set_secret(secret.ok_or(Error::Unclear { what, reason })?);
         }
         Ok(value)

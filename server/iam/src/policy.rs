@@ -1,8 +1,8 @@
-//! What policies say about a request.
+//! Parses and evaluates IAM and bucket policies.
 //!
-//! [`Policy::parse`] refuses what it does not understand; [`decide`] answers with the policies that
-//! apply: a denial of any wins, else one must allow, and nothing else allows anything. Plain
-//! synchronous code: it knows neither HTTP nor the store, and reads no clock.
+//! [`Policy::parse`] rejects anything that it does not understand. [`decide`] evaluates the
+//! applicable policies: any denial wins, and otherwise one policy must allow the request. The code
+//! is synchronous and uses no HTTP, storage or clock.
 
 pub mod action;
 mod builtin;
@@ -30,13 +30,13 @@ pub use principal::{ACCOUNT, Caller, USER_NAMES, is_user_name};
 
 use document::Statement;
 
-/// A policy that was understood.
+/// A parsed and validated policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
     statements: Vec<Statement>,
 }
 
-/// What an action is done to.
+/// The resource that an action applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'a> {
     Service,
@@ -58,7 +58,7 @@ impl Resource<'_> {
     }
 }
 
-/// Who wants to do what.
+/// The request that policies are evaluated against.
 #[derive(Debug, Clone, Copy)]
 pub struct Question<'a> {
     pub caller: &'a Caller,
@@ -67,7 +67,7 @@ pub struct Question<'a> {
     pub facts: &'a Facts,
 }
 
-/// What policies say.
+/// The result of policy evaluation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Denied,
@@ -82,7 +82,7 @@ impl Policy {
         Self::examine(text, home).map_err(|flaw| flaw.reason)
     }
 
-    /// As [`Self::parse`], for who answers in S3's words.
+    /// As [`Self::parse`], with an error that also carries S3's message.
     pub fn examine(text: &[u8], home: Home<'_>) -> Result<Self, Flaw> {
         Ok(Self { statements: document::parse(text, home)? })
     }
@@ -172,7 +172,7 @@ impl Statement {
     }
 }
 
-/// What all policies that apply say together.
+/// Evaluates all applicable policies together.
 pub fn decide<'a>(
     policies: impl IntoIterator<Item = &'a Policy>,
     question: &Question<'_>,
@@ -180,8 +180,9 @@ pub fn decide<'a>(
     decide_part(policies, question, None)
 }
 
-/// As [`decide`], where what is asked may be a part of a `whole` that MinIO alone asks about, as tags are of an upload:
-/// the policy of an identity allows it with that. A denial of the part holds.
+/// As [`decide`], for an action that MinIO checks only as part of a `whole`, such as tagging during
+/// an upload. An identity policy that allows the whole also allows the part. A denial of the part
+/// still applies.
 pub fn decide_part<'a>(
     policies: impl IntoIterator<Item = &'a Policy>,
     question: &Question<'_>,

@@ -1,8 +1,7 @@
-//! People whom the store does not know, but a provider of identities does: who the providers are, and who has come
-//! from one of them.
+//! Identity providers (OpenID Connect and LDAP) and the federated users who sign in through them.
 //!
-//! A [`Guest`] is no user: its session token says who it is, and `identity` decides what it may do, each time
-//! anew, by the providers that are switched on.
+//! A [`Guest`] has no user record. Its session token identifies it, and its permissions are
+//! resolved on each use from the enabled providers.
 
 pub mod ldap;
 pub mod openid;
@@ -15,14 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::policy::{Fact, Facts, Key, Kind, Name};
 
-/// Those that are switched on.
+/// The enabled identity providers.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Providers {
     pub openid: Vec<openid::Provider>,
     pub ldap: Option<ldap::Directory>,
 }
 
-/// Somebody who has signed in by a provider.
+/// A user who has signed in through an identity provider.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Guest {
     /// By which policies and access keys know it.
@@ -51,7 +50,7 @@ pub enum Source {
     },
 }
 
-/// What the rights of a guest rest on.
+/// The source of a federated user's policies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Standing {
     /// Those of these names.
@@ -67,7 +66,7 @@ pub enum Said {
     Texts(Vec<String>),
 }
 
-/// Why somebody is not let in.
+/// Why a sign-in failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
     #[error("the token has expired: get a new one from the identity provider")]
@@ -80,14 +79,14 @@ pub enum Error {
 }
 
 impl Providers {
-    /// What is wrong with a provider's settings is told, whether or not it can be reached.
+    /// Reads and validates the provider settings without contacting the providers.
     pub fn decide(environment: &Environment) -> Result<Self, Refusal> {
         let (openid, ldap) =
             (openid::providers(environment)?, ldap::Directory::decide(environment)?);
         Ok(Self { openid, ldap })
     }
 
-    /// `None` where the provider of a guest is not there any more.
+    /// The source of the user's policies; `None` if its provider no longer exists.
     pub fn standing(&self, guest: &Guest) -> Option<Standing> {
         match &guest.source {
             Source::OpenId { provider, policies, .. } => {
@@ -107,7 +106,7 @@ impl Providers {
 }
 
 impl Source {
-    /// By what the provider knows the guest.
+    /// The user's identifier at the provider.
     pub fn subject(&self) -> &str {
         match self {
             Self::OpenId { subject, .. } => subject,
@@ -117,7 +116,7 @@ impl Source {
 }
 
 impl Guest {
-    /// Those of a directory, by their distinguished names.
+    /// The distinguished names of the user's LDAP groups.
     pub fn groups(&self) -> &[String] {
         match &self.source {
             Source::OpenId { .. } => &[],

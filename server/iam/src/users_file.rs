@@ -1,7 +1,7 @@
-//! Users beside root, of a file: a JSON list of `{"name": …, "secret": …, "policy": {…}}`.
+//! Parses the users file, a JSON list of `{"name": …, "secret": …, "policy": {…}}`.
 //!
-//! It is read once, at the start. A user's rights come from bucket policies, and from its own policy
-//! where it has one.
+//! The file is read once, at start-up. A user's permissions come from bucket policies and from its
+//! own optional policy.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -29,7 +29,7 @@ impl fmt::Debug for User {
     }
 }
 
-/// The users that the environment names a file of.
+/// Reads the users file that the environment names, if any.
 pub fn from_environment(environment: &Environment) -> Result<Vec<User>, Refusal> {
     let Some(file) = environment.get("USERS_FILE") else { return Ok(Vec::new()) };
     let what = || format!("{} names {}, which cannot be used", file.name, file.value);
@@ -58,7 +58,7 @@ fn parse(text: &[u8]) -> Result<Vec<User>, String> {
 }
 
 fn users(document: &Json) -> Result<Vec<User>, Flaw> {
-    let Json::List(listed) = document else { return Err("it is no list".into()) };
+    let Json::List(listed) = document else { return Err("it is not a list".into()) };
     let mut names = BTreeSet::new();
     let mut users = Vec::with_capacity(listed.len());
     for (value, number) in listed.iter().zip(1..) {
@@ -72,7 +72,7 @@ fn users(document: &Json) -> Result<Vec<User>, Flaw> {
 }
 
 fn user(value: &Json) -> Result<User, Flaw> {
-    let Json::Object(members) = value else { return Err("it is no object".into()) };
+    let Json::Object(members) = value else { return Err("it is not an object".into()) };
     let (mut name, mut secret, mut policy) = (None, None, None);
     for (member, value) in members {
         let wrong = |reason: String| Err(Flaw::from(reason).at(value));
@@ -91,10 +91,12 @@ fn user(value: &Json) -> Result<User, Flaw> {
                 let parsed = Policy::of_json(value, Home::Declared);
                 policy = Some(parsed.map_err(|flaw| flaw.within("its policy"))?);
             }
-            (other, _) => return wrong(format!("{other:?} is none of name, secret and policy")),
+            (other, _) => {
+                return wrong(format!("unknown field {other:?}: expected name, secret or policy"));
+            }
         }
     }
-    let (name, secret) = (name.ok_or("it lacks its name")?, secret.ok_or("it lacks its secret")?);
+    let (name, secret) = (name.ok_or("it has no name")?, secret.ok_or("it has no secret")?);
     Ok(User { name, secret, policy })
 }
 

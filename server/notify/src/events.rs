@@ -1,8 +1,8 @@
-//! Events: what happened to an object or a bucket, told to the targets that the bucket's rules name and to whoever
-//! listens. Here is what they are and who wants which; `s3::events` makes them.
+//! Bucket and object events, which go to the targets of a bucket's notification rules and to
+//! listeners. This module defines their format and filters; the S3 handlers create them.
 //!
-//! Invariant: an event has only the members that are named here. No header and no parameter of a request is passed on
-//! as a whole, so nothing in it could sign or open anything.
+//! Invariant: an event has only the fields named here. No request header or parameter is copied as
+//! a whole, so an event cannot leak credentials or keys.
 
 mod filter;
 mod kind;
@@ -40,14 +40,14 @@ pub struct Event<'a> {
     pub host_id: &'a str,
 }
 
-/// The version that an event is of. Of one that is removed only the name is told.
+/// The object version of an event. For a removed version only the name is reported.
 #[derive(Default)]
 pub struct Version {
     name: Option<VersionName>,
     content: Option<(u64, Etag, Metadata)>,
 }
 
-/// Who made it happen.
+/// The requester that caused the event.
 #[derive(Default)]
 pub struct Cause<'a> {
     pub user: &'a str,
@@ -80,7 +80,7 @@ impl Kind {
 }
 
 impl Event<'_> {
-    /// As a target is sent it: the record has the key encoded as in a form.
+    /// The JSON document sent to targets. The record's key is form-encoded.
     pub fn document(&self) -> Bytes {
         let document = json!({
             "EventName": self.kind.name(),
@@ -149,12 +149,12 @@ impl Event<'_> {
     }
 }
 
-/// By which rules name a target; `target` as operators write it in settings.
+/// The ARN by which rules refer to a target. `target` is its name in the settings.
 pub fn arn(region: &str, target: &str) -> String {
     format!("arn:minio:sqs:{region}:{}:webhook", id(target))
 }
 
-/// What an ARN has of a target's name.
+/// The part of a target's name that appears in its ARN.
 pub fn id(target: &str) -> &str {
     target.split_once(':').map_or("_", |(_, id)| id)
 }

@@ -1,4 +1,4 @@
-//! What happened last, as much of it as fits into so many bytes: whoever reads too slowly misses what is oldest.
+//! A ring buffer of recent entries, bounded in bytes. A slow reader misses the oldest entries.
 
 use std::collections::VecDeque;
 
@@ -29,7 +29,7 @@ impl<T> Ring<T> {
         }
     }
 
-    /// The oldest first, each with its place.
+    /// The entries after `at`, oldest first, each with its position.
     pub(crate) fn after(&self, at: u64) -> impl DoubleEndedIterator<Item = (u64, &T)> {
         let first = self.entries.partition_point(|entry| entry.at <= at);
         self.entries.range(first..).map(|entry| (entry.at, &entry.what))

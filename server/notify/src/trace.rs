@@ -1,4 +1,4 @@
-//! What is left of a request once it was answered, for operators: those who look on (`mc admin trace`), and audits.
+//! The record of a completed request, for `mc admin trace` and the audit log.
 //!
 //! A trace is made only where somebody wants it: a request looks at one flag of its core ([`Onlookers`]). What could
 //! sign, open or prove anything is never in it ([`redact`]).
@@ -48,7 +48,7 @@ pub struct Trace {
 /// Names and values, without secrets.
 pub type Headers = Vec<(String, String)>;
 
-/// What a request asks for, and of what.
+/// A request's operation and its target.
 #[derive(Clone, Debug)]
 pub struct Asked {
     pub of: Service,

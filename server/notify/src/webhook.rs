@@ -1,9 +1,9 @@
-//! Documents that are sent to where operators want them, one after the other: audits (`audit_webhook`), warnings and
-//! errors of the log (`logger_webhook`), and events (`notify_webhook`).
+//! Queues and delivers, in sequence, audit entries (`audit_webhook`), logged warnings and errors
+//! (`logger_webhook`) and events (`notify_webhook`).
 //!
-//! Nobody waits for them: what finds no room is lost, and counted. A target with a directory has them there until
-//! they are delivered, also over a restart; then some may arrive twice. Every core has its own part of a target's
-//! queue, and sends it by itself.
+//! Senders never wait: when a queue is full, the entry is dropped and counted. A target with a
+//! queue directory keeps entries there until delivery, across restarts; after a restart some may
+//! arrive twice. Each core owns and delivers its share of a target's queue.
 
 mod delivery;
 mod probe;
@@ -31,7 +31,7 @@ pub use target::{Target, targets};
 const FAREWELL: Duration = Duration::from_secs(3);
 const FAREWELL_LOOK: Duration = Duration::from_millis(10);
 
-/// One core among those of a node.
+/// Identifies one core's share of a node's queues.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Part {
     /// What operators call the node.
@@ -40,7 +40,7 @@ pub struct Part {
     pub cores: u16,
 }
 
-/// What was counted of one target since the process began, as Prometheus has it.
+/// One target's Prometheus counters since the process started.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Sent {
     pub documents: u64,
@@ -82,7 +82,7 @@ impl Webhooks {
         Self { runtime, transport, errands, part, couriers: RefCell::default() }
     }
 
-    /// From now on there are these. What waits for one that is still there goes to where it is now.
+    /// Replaces the list of targets. Queued entries of a remaining target go to its new endpoint.
     pub fn aim(&self, targets: &[Target]) {
         let mut former = self.couriers.take();
         let couriers = targets.iter().map(|target| {
@@ -100,7 +100,7 @@ impl Webhooks {
         !self.couriers.borrow().is_empty()
     }
 
-    /// Leaves a document, on one line, for each target.
+    /// Queues a single-line document for every target.
     pub fn send(&self, document: &Bytes) {
         self.couriers.borrow().values().for_each(|courier| courier.send(document.clone()));
     }
@@ -109,7 +109,7 @@ impl Webhooks {
         self.couriers.borrow().contains_key(target)
     }
 
-    /// Leaves it for one target, if that is there.
+    /// Queues a document for one target, if it exists.
     pub fn send_to(&self, target: &str, document: Bytes) {
         if let Some(courier) = self.couriers.borrow().get(target) {
             courier.send(document);
@@ -121,7 +121,7 @@ impl Webhooks {
         couriers.iter().map(|(name, courier)| (name.clone(), courier.sent())).collect()
     }
 
-    /// Returns when nothing would be lost any more if the process ended, or after a while.
+    /// Waits until an exit would lose no entry, or until a timeout.
     pub async fn settle(&self) {
         let deadline = self.runtime.now().plus(FAREWELL);
         let is_settled = || self.couriers.borrow().values().all(Courier::is_settled);

@@ -1,5 +1,5 @@
-//! What of a node's configuration can change while it runs. It follows from the environment and, where that says
-//! nothing, from what is stored.
+//! The part of a node's configuration that can change at run time. Environment variables take
+//! precedence over stored settings.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -73,7 +73,7 @@ impl Adjustable {
     }
 }
 
-/// What a node knows without the settings that are stored, and goes by first.
+/// A node's start-up configuration, which takes precedence over stored settings.
 pub struct Basis {
     /// The sizes of the sets.
     set_drives: Vec<usize>,
@@ -85,7 +85,8 @@ impl Basis {
         Self { set_drives, environment }
     }
 
-    /// What this node makes of stored settings; or why it cannot.
+    /// The effective configuration with these stored settings, or why they are invalid on this
+    /// node.
     pub fn consider(&self, stored: &Stored) -> Result<Adjustable, String> {
         let environment = self.environment.over(stored.as_variables());
         Adjustable::decide(&self.set_drives, &environment).map_err(|error| error.one_line())

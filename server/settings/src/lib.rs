@@ -1,9 +1,10 @@
-//! Settings that operators change while the deployment runs. They are kept in the store, as values of MinIO's names
-//! for them: a subsystem and a key. Each has a variable of the environment, which wins on the node that has it.
+//! Settings that operators change at run time. They are stored under MinIO's subsystem and key
+//! names. Each has an environment variable, which overrides it on the node where it is set.
 //!
-//! Every core looks for changes twice a second ([`follow_forever`]); a change is answered after that. What settings mean
-//! is decided where the environment is read, by the same code: [`Adjustable::decide`]. Those about providers of identities
-//! bind as identities do: who goes by them reads them ([`Identities::providers`]).
+//! Every core polls for changes twice a second ([`follow_forever`]), and a change is acknowledged
+//! after that. [`Adjustable::decide`] interprets both stored settings and the environment. Identity
+//! provider settings take effect like IAM changes: they are read on use
+//! ([`Identities::providers`]).
 
 pub mod dynamic;
 
@@ -42,7 +43,7 @@ const APPLIED_AFTER: Duration = Duration::from_millis(750);
 /// Changes that lose a race begin anew so many times.
 const RACES_MAX: usize = 16;
 
-/// The settings, as whoever administers them has them.
+/// Reads and changes the stored settings.
 pub struct Settings {
     store: Store,
     /// They seal secrets, and go by what is set about providers.
@@ -69,12 +70,12 @@ impl Settings {
         Self { store, identities, basis, unread_since: Rc::default() }
     }
 
-    /// Whether this core has just started, and does not go by what is stored yet.
+    /// Whether this core has just started and has not yet applied the stored settings.
     pub fn are_unread(&self) -> bool {
         self.unread_since.get().is_some()
     }
 
-    /// Returns when it does, or after a while.
+    /// Waits until the stored settings are applied, or until a timeout.
     pub async fn await_first_look(&self) {
         let mut waited = Duration::ZERO;
         while self.are_unread() && waited < FIRST_LOOK_PATIENCE {
@@ -83,7 +84,8 @@ impl Settings {
         }
     }
 
-    /// As [`Self::await_first_look`], for who can do without settings: only the core's first moments are waited for.
+    /// As [`Self::await_first_look`], for callers that can do without settings: waits only just
+    /// after the core has started.
     pub async fn await_start(&self) {
         let runtime = self.store.runtime();
         let is_young = |since| runtime.now().since(since) < START_PATIENCE;
@@ -92,7 +94,7 @@ impl Settings {
         }
     }
 
-    /// That of this node, which wins.
+    /// This node's environment, which overrides stored settings.
     pub fn environment(&self) -> &Environment {
         &self.basis.environment
     }
@@ -101,8 +103,9 @@ impl Settings {
         kept(&self.store).await
     }
 
-    /// For who asks about the section `name`: with the parity of REDUCED_REDUNDANCY that holds in the first pool, where
-    /// none is set. Not for an export: it follows from the drives and from STANDARD, and would stay when these change.
+    /// The settings to display for the section `name`. If no REDUCED_REDUNDANCY parity is set, they
+    /// include the effective one of the first pool. Do not export them: that value derives from the
+    /// drives and from STANDARD, and an import would pin it.
     pub async fn shown(&self, name: &str) -> Result<Stored> {
         let stored = self.stored().await?;
         if !name.starts_with("storage_class") || stored.get("storage_class", "rrs").is_some() {
@@ -113,7 +116,7 @@ impl Settings {
         stored.with(&line).map_err(Error::Refused)
     }
 
-    /// With its secrets.
+    /// The stored settings with their secrets decrypted.
     pub async fn opened(&self) -> Result<Stored> {
         let mut stored = self.stored().await?;
         if stored.has_sealed() {
@@ -129,19 +132,19 @@ impl Settings {
             match self.identities.keys().await {
                 Ok(keys) => stored.open(&*keys),
                 Err(identity::Error::Store(error)) => return Err(error.into()),
-                Err(error) => tracing::warn!("settings hold without their secrets: {error}"),
+                Err(error) => tracing::warn!("settings are applied without their secrets: {error}"),
             }
         }
         Ok(stored)
     }
 
-    /// Sets what lines of `subsystem key=value …` say.
+    /// Applies lines of the form `subsystem key=value …`.
     pub async fn set(&self, text: &str) -> Result<()> {
         self.change(|stored| stored.with(text)).await?;
         self.remember(text, false).await
     }
 
-    /// Those that these lines name, and that would be on if they were set.
+    /// The event targets that these lines name and would leave enabled.
     pub async fn targets_of_events(&self, text: &str) -> Result<Vec<Target>> {
         let stored = self.stored().await?.with(text).map_err(Error::Refused)?;
         let mut targets = self.basis.consider(&stored).map_err(Error::Refused)?.events;
@@ -149,13 +152,13 @@ impl Settings {
         Ok(targets)
     }
 
-    /// Puts the lines in the place of all that was set.
+    /// Replaces all stored settings with these lines.
     pub async fn replace(&self, text: &str) -> Result<()> {
         self.change(|_| Stored::default().with_exported(text)).await?;
         self.remember(text, true).await
     }
 
-    /// Has a subsystem, or some keys of it, be as usual: `subsystem key …`.
+    /// Resets a subsystem, or some of its keys, to the defaults: `subsystem key …`.
     pub async fn reset(&self, text: &str) -> Result<()> {
         if let Some(name) = self.stored().await?.missing_target(text) {
             // Whoever removed a provider before may not have come to say so.
@@ -165,21 +168,22 @@ impl Settings {
         self.change(|stored| stored.without(text)).await
     }
 
-    /// The newest first.
+    /// The history entries, newest first.
     pub async fn history(&self) -> Result<Vec<Past>> {
         let values = self.store.values(HISTORY).await?;
         let past = values.iter().rev().filter_map(|(_, value)| serde_json::from_slice(value).ok());
         Ok(past.collect())
     }
 
-    /// Sets once more what was set then.
+    /// Applies a history entry again.
     pub async fn restore(&self, id: &str) -> Result<()> {
         let past = self.past(id).await?;
         let text = match &past.sealed {
             None => Secret::new(past.text.as_str()),
             Some(sealed) => {
                 let opened = self.identities.keys().await?.open(&name_of(&past), sealed);
-                let lost = "the key that sealed the secrets of this change is gone: set them anew";
+                let lost = "the key that encrypted the secrets of this history entry no longer exists: set \
+                 them again";
                 opened.ok_or_else(|| Error::Refused(lost.to_owned()))?
             }
         };
@@ -242,8 +246,8 @@ impl Settings {
     }
 }
 
-/// Has `apply` told what holds whenever settings change, for as long as the core runs. What a later release keeps and
-/// this one does not understand changes nothing.
+/// Calls `apply` with the effective settings after each change, for the lifetime of the core.
+/// Unrecognised settings from a later release have no effect.
 pub async fn follow_forever(settings: Settings, apply: impl Fn(Adjustable)) {
     let Settings { store, basis, unread_since, .. } = &settings;
     unread_since.set(Some(store.runtime().now()));

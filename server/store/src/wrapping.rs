@@ -89,7 +89,7 @@ pub fn cipher(key: &[u8; KEY_BYTES]) -> LessSafeKey {
 /// a seed must not reveal them.
 pub fn random<const BYTES: usize>() -> [u8; BYTES] {
     let mut bytes = [0; BYTES];
-    rand::fill(&mut bytes).expect("the kernel has random numbers");
+    rand::fill(&mut bytes).expect("the kernel provides random numbers");
     bytes
 }
 

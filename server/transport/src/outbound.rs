@@ -1,7 +1,7 @@
-//! Outbound requests: to webhooks, identity providers, tiers and replication targets.
+//! Outbound requests to webhooks, identity providers, tiers and replication targets.
 //!
-//! A [`Transport`] exchanges one request for one response; `node/errands.rs` is the real one. The decisions above it
-//! (redirects, retries, proxies, which connections are kept) are in this folder and touch no socket.
+//! A [`Transport`] exchanges one request for one response. The logic above it (redirects, retries,
+//! proxies, connection reuse) is in this module and touches no socket.
 
 mod client;
 mod pool;
@@ -53,7 +53,7 @@ pub struct Response {
     pub body: Bytes,
 }
 
-/// Why there is no answer, for the log: it names whom it was asked of.
+/// Why a request got no response, for the log. The text names the remote server.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{to}: {reason}")]
 pub struct Unanswered {
@@ -104,7 +104,7 @@ impl Fault {
     }
 }
 
-/// A connection that speaks another protocol than HTTP.
+/// A connection for a protocol other than HTTP.
 pub trait Line {
     fn send<'a>(&'a mut self, bytes: &'a [u8]) -> LocalBoxFuture<'a, io::Result<()>>;
 
@@ -126,7 +126,7 @@ pub struct Destination {
     pub trusts_anybody: bool,
 }
 
-/// Makes lines on one core.
+/// Opens non-HTTP connections on one core.
 pub type Dialer = Rc<dyn Fn(Destination) -> LocalBoxFuture<'static, io::Result<Box<dyn Line>>>>;
 
 /// A body that is read as it is sent. Clones share it.
@@ -140,18 +140,18 @@ struct Flowing {
 }
 
 impl Flow {
-    /// `pieces` have so many `bytes` together.
+    /// `bytes` is the total length of `pieces`.
     pub fn new(bytes: u64, pieces: impl Stream<Item = Result<Bytes, String>> + 'static) -> Self {
         let (pieces, left) = (RefCell::new(pieces.boxed_local()), Cell::new(bytes));
         Self(Rc::new(Flowing { pieces, left, fault: OnceCell::new() }))
     }
 
-    /// Bytes that were not taken yet.
+    /// The number of bytes not yet read.
     pub fn left(&self) -> u64 {
         self.0.left.get()
     }
 
-    /// Why it broke off, if it has.
+    /// The error that ended the stream, if any.
     pub fn fault(&self) -> Option<&str> {
         self.0.fault.get().map(String::as_str)
     }

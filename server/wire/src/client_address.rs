@@ -1,4 +1,4 @@
-//! The address by which limits tell one client from another.
+//! The address that identifies a client for per-client limits.
 
 use std::net::{IpAddr, Ipv6Addr};
 

@@ -1,7 +1,7 @@
 //! Parses durations such as `1h30m`.
 
 use std::time::Duration;
-/// Of a duration as Go writes them: `1h0m2.5s`, `5ms`. None at all is zero.
+/// Parses a Go duration such as `1h0m2.5s` or `5ms` into nanoseconds. An empty string is zero.
 pub fn nanos(text: &str) -> Option<u64> {
     if text == "0" {
         return Some(0);

@@ -1,6 +1,6 @@
-//! Inputs that nobody would write: good ones, spoiled. A target is a test that states what must hold for
-//! every input; in a plain test run it sees a few thousand of them, under `cargo xtask fuzz` as many as
-//! there is time for. Every input follows from the seed and its number, which a failure tells.
+//! A small mutation fuzzer. A target is a test that asserts a property of every input. It sees a
+//! few thousand inputs in a normal test run, and as many as time allows under `cargo xtask fuzz`.
+//! Each input is determined by the seed and its number, which a failure prints.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ const INPUTS: u64 = 3_000;
 /// The clock is looked at each time that so many inputs went by.
 const INPUTS_AT_ONCE: u64 = 256;
 
-/// SplitMix64: small, and good enough to spoil texts.
+/// SplitMix64, a small generator that is good enough for mutating inputs.
 pub struct Chance(u64);
 
 impl Chance {
@@ -93,7 +93,7 @@ pub fn run(name: &str, mut target: impl FnMut(&mut Chance)) {
     }
 }
 
-/// Says which input it was, should the target panic.
+/// Prints which input was running if the target panics.
 struct Told<'a> {
     name: &'a str,
     seed: u64,

@@ -1,4 +1,4 @@
-//! A secret key in memory. It is told to nobody by accident: not by `Debug`, and in no document.
+//! A secret key in memory, protected from accidental disclosure through `Debug` or serialisation.
 
 use std::fmt;
 
@@ -10,10 +10,10 @@ pub const SECRET_CHARACTERS: usize = 40;
 /// Thirty-two, so that five random bits choose one without bias.
 const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
-/// An access key or a secret that nobody can guess.
+/// Generates an unguessable access key or secret key.
 pub fn random_text(characters: usize) -> String {
     let mut bytes = vec![0; characters];
-    rand::fill(&mut bytes).expect("the kernel has random numbers");
+    rand::fill(&mut bytes).expect("the kernel provides random numbers");
     bytes.iter().map(|byte| char::from(ALPHABET[usize::from(byte % 32)])).collect()
 }
 
@@ -25,7 +25,7 @@ impl Secret {
         Self(text.into())
     }
 
-    /// For whoever verifies or makes a signature, and the answer to whoever made the key.
+    /// The plain text, for signing, verifying, and the response to the key's creator.
     pub fn reveal(&self) -> &str {
         &self.0
     }

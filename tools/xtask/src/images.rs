@@ -89,7 +89,7 @@ fn make(program: &Path, place: &Path, options: &Options) -> Result<()> {
     launch.drives.push(format!("{}/e{{1...4}}", launch.folder.display()));
     let mut server = launch.start()?;
     server.await_ready(LIMIT)?;
-    server.await_line(0, &["payload has followed its keys"], LIMIT)?;
+    server.await_line(0, &["object data has moved"], LIMIT)?;
     story.client = launch.client(LIMIT);
     replace(&server, &drives[2])?;
     story.go_on()?;
@@ -118,7 +118,7 @@ fn replace(server: &Server, drive: &Path) -> Result<()> {
     chaos::remove(drive)?;
     server.await_line(mark, &["drive fenced", &shown], LIMIT)?;
     fs::create_dir(drive).context("an empty directory")?;
-    server.await_line(mark, &["drive refilled", &shown], LIMIT)?;
+    server.await_line(mark, &["drive healed", &shown], LIMIT)?;
     Ok(())
 }
 

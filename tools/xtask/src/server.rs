@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn the_budget_is_read_from_the_start_up_text() {
-        let line = "Memory:     about 2.5 GiB, of which 572.2 MiB are for the index of each drive";
+        let line = "Memory:     about 2.5 GiB, including 572.2 MiB for each drive's index";
         assert_eq!(budget_of(line), Some(5 << 29));
         assert_eq!(budget_of("Capacity:   41.4 GiB usable"), None);
         assert_eq!(budget_of("Memory:     about lots"), None);

@@ -237,7 +237,7 @@ fn refusal(fleet: &mut Fleet, old: &Path) -> Result<String> {
     let written = || fs::metadata(data_file(fleet, 0))?.modified();
     let before = written()?;
     let mut server = fleet.launches[0].start()?;
-    server.await_line(0, &["written-by-a-later-release"], LIMIT)?;
+    server.await_line(0, &["basalt.data-holds-your-objects.txt"], LIMIT)?;
     ensure!(!server.await_end(LIMIT)?.success(), "it ended as if all were well");
     ensure!(written()? == before, "it wrote to the drive");
     Ok(String::new())

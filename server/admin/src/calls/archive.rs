@@ -1,5 +1,5 @@
-//! Zips of documents, as `mc admin cluster` writes and reads them. Whatever comes in is as strange as its sender
-//! likes: it is read within bounds.
+//! Reads and writes the zip archives of `mc admin cluster`. Input is untrusted, so reading is
+//! bounded.
 
 use std::io::{Cursor, Read, Write};
 
@@ -30,7 +30,7 @@ pub fn read(
         left = left.checked_sub(read as u64).ok_or_else(|| {
             Refusal::because(
                 Reason::BodyTooLong,
-                format!("its files may have {bytes_max} bytes together"),
+                format!("the files in the archive exceed the limit of {bytes_max} bytes in total"),
             )
         })?;
         documents.push((path, text));
@@ -50,7 +50,10 @@ pub fn write(documents: impl IntoIterator<Item = (String, Vec<u8>)>) -> Vec<u8> 
 }
 
 fn strange(error: &dyn std::error::Error) -> Refusal {
-    Refusal::because(Reason::InvalidRequest, format!("the body is no zip of documents: {error}"))
+    Refusal::because(
+        Reason::InvalidRequest,
+        format!("the request body is not a valid zip archive: {error}"),
+    )
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! What buckets are set to: the quota of one, and all documents in one zip, which `mc admin cluster bucket export` and
-//! `import` take from one server to another, be it of the other kind. Which documents there are, and how the outcome
-//! of an import is told.
+//! Defines the admin calls for bucket quotas and bucket metadata archives, the documents in an
+//! archive, and the import report. `mc admin cluster bucket export` and `import` move these
+//! archives between servers, including to and from MinIO.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ impl Call {
     }
 }
 
-/// A document of a bucket.
+/// A kind of bucket configuration document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Document {
     /// First: what else is set may depend on it.
@@ -99,7 +99,7 @@ impl Document {
     }
 }
 
-/// What became of an archive, by bucket.
+/// The result of an import, by bucket.
 #[derive(Debug, Default, Serialize)]
 pub struct Outcome {
     buckets: BTreeMap<String, Told>,
@@ -131,7 +131,7 @@ struct Item {
 }
 
 impl Outcome {
-    /// The bucket itself cannot be had.
+    /// Records a failure of the bucket itself.
     pub fn fails(&mut self, bucket: &str, why: &str) {
         let told = self.buckets.entry(bucket.to_owned()).or_default();
         if !told.error.is_empty() {
@@ -140,7 +140,7 @@ impl Outcome {
         told.error.push_str(why);
     }
 
-    /// `why` it is not as the document says, where it is not.
+    /// Records the result for one document; `why` is the error, if any.
     pub fn note(&mut self, bucket: &str, document: Document, why: Option<&str>) {
         let told = self.buckets.entry(bucket.to_owned()).or_default();
         let item = match document {

@@ -1,9 +1,9 @@
-//! What administrators do about identities: users, groups, policies and access keys, each with a file that says
-//! what a call makes of what is there.
+//! Dispatches and authorises the IAM admin calls for users, groups, policies and access keys.
 //!
-//! One table says which calls there are and what they carry, one function which rights they need. Changes bind
-//! everywhere before they are answered. Where a change rests on something else that somebody may remove at the
-//! same moment, that is looked at once more afterwards: so no name is left that a later owner would inherit from.
+//! One table lists the calls and their body formats, and one function the permissions that they
+//! need. A change is in force on all nodes before the call returns. If a change refers to a record
+//! that may be removed concurrently, that record is checked again afterwards, so no dangling name
+//! remains for a later owner to inherit from.
 
 mod archive;
 mod groups;
@@ -121,7 +121,7 @@ impl Call {
         CALLS.iter().find(|line| line.2 == self).expect("every call has its line")
     }
 
-    /// What comes with it.
+    /// The format of the request body.
     pub fn carries(self) -> Form {
         self.line().3
     }
@@ -130,7 +130,7 @@ impl Call {
         self.line().4
     }
 
-    /// Clients look for this one.
+    /// The success status that clients expect.
     pub fn status(self) -> u16 {
         match self {
             Self::UpdateAccessKey | Self::RemoveAccessKey | Self::RevokeTemporaryKeys => 204,
@@ -138,8 +138,8 @@ impl Call {
         }
     }
 
-    /// Fails where it is clear from the head that it may not be. What a call about access keys needs depends on
-    /// whose they are; it is checked when that is known.
+    /// Checks the caller's permissions before the body is read. Access key calls are checked later,
+    /// once the key's owner is known.
     pub fn check(self, asking: &Asking<'_>, parameters: &Parameters) -> Result<(), Refusal> {
         use Action as A;
         let needed: &[Action] = match self {
@@ -199,7 +199,7 @@ pub enum Error {
     Refused(#[from] Refusal),
     #[error(transparent)]
     Failed(#[from] identity::Error),
-    #[error("no thread can be begun for what takes long: {0}")]
+    #[error("cannot start a thread for a long-running operation: {0}")]
     Aside(io::Error),
 }
 
@@ -220,7 +220,7 @@ impl From<Unchanged<Refusal>> for Error {
 
 type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A call, with everything that it is decided by.
+/// The caller, parameters and state that an IAM call uses.
 pub struct Context<'a> {
     pub runtime: &'a RuntimeHandle,
     pub identities: &'a Identities,
@@ -235,8 +235,8 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Does what is asked, and gives out what is answered, nothing where that is nothing. The body is
-    /// as it was before it was sealed.
+    /// Runs the call on the decrypted request body and returns the response body, which may be
+    /// empty.
     pub async fn run(&self, call: Call, body: Vec<u8>) -> Result<Vec<u8>> {
         let outcome = self.perform(call, body).await;
         // Clients take these for done, and whoever did it before may not have come to say so.
@@ -296,7 +296,7 @@ impl Context<'_> {
         Ok(told.into_bytes())
     }
 
-    /// What all policies of whoever asks say together. Those of users whom a file declares are not told.
+    /// The caller's policies combined into one. Policies from the users file are not reported.
     pub async fn own_policy(&self) -> Result<Json> {
         let user = self.asking.user;
         if let Some(guest) = self.asking.guest {
@@ -363,7 +363,9 @@ fn status(text: &str) -> Result<bool, Refusal> {
     match text {
         "enabled" | "on" => Ok(true),
         "disabled" | "off" => Ok(false),
-        _ => Err(Refusal::because(Reason::InvalidArgument, "a status is enabled or disabled")),
+        _ => {
+            Err(Refusal::because(Reason::InvalidArgument, "the status must be enabled or disabled"))
+        }
     }
 }
 

@@ -1,6 +1,6 @@
-//! What is asked about master keys, with which other keys are encrypted. There is one at most, the operator's own
-//! (`MINIO_KMS_SECRET_KEY`), and users' secrets are sealed under it; so no other can be made. Answers are those of MinIO
-//! where it has such a key, texts included: people know them.
+//! The KMS admin calls. There is at most one master key, the operator's `MINIO_KMS_SECRET_KEY`,
+//! which also protects users' secrets; no other can be created. Responses and their texts match
+//! those of MinIO with a static key, which operators know.
 
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::admin_caller::Asking;
@@ -67,7 +67,7 @@ impl Call {
         Some(Self { what: line.2, action: line.3 })
     }
 
-    /// JSON.
+    /// Runs the call and returns its JSON response.
     pub async fn run(
         self,
         identities: &Identities,

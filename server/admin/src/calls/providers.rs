@@ -1,5 +1,5 @@
-//! What administrators do about providers of identities: `mc idp`. A provider is a section of the settings, and what is
-//! done here could be done by `mc admin config` as well.
+//! Admin calls for identity providers (`mc idp`). A provider is a section of the settings, so
+//! `mc admin config` can make the same changes.
 
 use basalt_config::catalog::{COMMENT, Section};
 use basalt_config::environment::Environment;
@@ -64,17 +64,17 @@ impl<'a> Call<'a> {
         if self.is_change() { Form::Nothing } else { Form::Sealed }
     }
 
-    /// Clients are told that no restart is needed for it.
+    /// Whether the call changes settings. The response then reports that no restart is needed.
     pub fn is_change(&self) -> bool {
         matches!(self.verb, Verb::Add | Verb::Update | Verb::Remove)
     }
 
-    /// Fails where it is clear from the head that it may not be.
+    /// Checks the caller's permissions before the body is read.
     pub fn check(asking: &Asking<'_>) -> std::result::Result<(), Refusal> {
         asking.check(&[Action::ConfigUpdate])
     }
 
-    /// Does what is asked, and gives out what is answered, empty where there is nothing.
+    /// Runs the call and returns the response body, which may be empty.
     pub async fn run(&self, settings: &Settings, body: &[u8]) -> Result<String> {
         let section = self.section()?;
         let stored = settings.stored().await?;
@@ -109,7 +109,7 @@ impl<'a> Call<'a> {
             _ => return Err(Reason::ProviderKindInvalid.into()),
         };
         let invalid = || {
-            let what = "a name has letters, digits, dots, dashes and underscores";
+            let what = "the name may contain only letters, digits, dots, dashes and underscores";
             Refusal::because(Reason::InvalidArgument, what)
         };
         Section::of(subsystem, self.name).ok_or_else(invalid)

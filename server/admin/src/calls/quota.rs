@@ -1,9 +1,9 @@
-//! The quota of a bucket as administrators write and read it.
+//! The JSON format of bucket quotas in the admin API.
 
 use basalt_wire::admin::error::{Reason, Refusal};
 use serde::{Deserialize, Serialize};
 
-/// Fields that lack are zero, and what is zero is not limited.
+/// The quota document. Missing fields are zero, and zero means unlimited.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Document {
@@ -18,18 +18,18 @@ struct Document {
 
 const HARD: &str = "hard";
 
-/// How many bytes the bucket may have; `None`: any number.
+/// Parses a quota in bytes; `None` means unlimited.
 pub fn parse(document: &[u8]) -> Result<Option<u64>, Refusal> {
     let document: Document = serde_json::from_slice(document)
         .map_err(|error| Refusal::because(Reason::BodyUnreadable, error))?;
     let Document { quota, size, rate, requests, quotatype } = document;
     let refused = |what| Err(Refusal::because(Reason::InvalidArgument, what));
     if rate > 0 || requests > 0 {
-        return refused("a quota limits bytes, not rates or requests");
+        return refused("only size quotas are supported, not rate or request limits");
     }
     let bytes = if size > 0 { size } else { quota };
     if bytes > 0 && !matches!(quotatype.as_str(), HARD | "") {
-        return refused("the only type of a quota is \"hard\"");
+        return refused("the quota type must be \"hard\"");
     }
     Ok(Some(bytes).filter(|bytes| *bytes > 0))
 }

@@ -1,4 +1,4 @@
-//! What administrators do about settings: `mc admin config`.
+//! Admin calls for settings (`mc admin config`).
 
 use basalt_config::catalog::{Section, Setting, subsystems};
 use basalt_config::text::{known, unknown};
@@ -82,12 +82,12 @@ impl Call {
         self.line().4
     }
 
-    /// Whether clients are told that no restart is needed for it.
+    /// Whether the response reports that no restart is needed.
     pub fn applies_at_once(self) -> bool {
         matches!(self, Self::Set | Self::Reset)
     }
 
-    /// Fails where it is clear from the head that it may not be.
+    /// Checks the caller's permissions before the body is read.
     pub fn check(asking: &Asking<'_>) -> std::result::Result<(), Refusal> {
         asking.check(&[Action::ConfigUpdate])
     }
@@ -96,8 +96,8 @@ impl Call {
         CALLS.iter().find(|line| line.2 == self).expect("every call has its line")
     }
 
-    /// Does what is asked, and gives out what is answered, empty where there is nothing. A target of events is set only
-    /// if it passes `try_out`.
+    /// Runs the call and returns the response body, which may be empty. An event target is stored
+    /// only if it passes `try_out`.
     pub async fn run(
         self,
         settings: &Settings,
@@ -215,7 +215,7 @@ mod tests {
         assert_eq!(help("storage_class", "rrs")["keysHelp"].as_array().map(Vec::len), Some(1));
         assert!(super::help("api", "nothing", false).is_err());
         let idle = &help("api", "list_quorum")["keysHelp"][0];
-        assert_eq!(idle["description"], "no effect: listings always ask a quorum");
+        assert_eq!(idle["description"], "no effect: listings always read from a quorum");
         assert!(super::help("notify_kafka", "", false).is_err());
         assert_eq!(help("audit_webhook", "")["multipleTargets"], true);
         assert!(super::help("site", "", true).is_ok_and(|text| text.contains("MINIO_SITE_REGION")));

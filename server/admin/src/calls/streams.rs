@@ -1,4 +1,4 @@
-//! What administrators look at while it happens, on all nodes: requests (`mc admin trace`) and the log
+//! Filters and formats the live streams from all nodes: requests (`mc admin trace`) and the log
 //! (`mc admin logs`).
 
 use std::rc::Rc;
@@ -38,7 +38,7 @@ impl Sight {
     }
 }
 
-/// What somebody wants to see of it.
+/// A subscriber's filter on a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub struct View {
     pub topic: Topic,
@@ -61,7 +61,7 @@ impl View {
         let is_set = |name| parameters.one(name) == "true";
         let threshold = parameters.one("threshold");
         let nanos_min = nanos(threshold).ok_or_else(|| {
-            let text = format!("the threshold {threshold:?} is no duration, as 5ms");
+            let text = format!("the threshold {threshold:?} is not a duration such as 5ms");
             Refusal::because(Reason::InvalidRequest, text)
         })?;
         let wanted = Wanted {
@@ -84,7 +84,7 @@ impl View {
         Self { topic: Topic::Log, last, filters: filters.collect() }
     }
 
-    /// What is shown of what was there before anybody looked.
+    /// Formats the entries from before the subscription began.
     pub fn begin(&self, told: &[Told]) -> String {
         let last = |told: &Told| {
             let lines: Vec<&str> = self.lines(told).collect();

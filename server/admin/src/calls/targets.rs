@@ -1,4 +1,4 @@
-//! Calls about the targets of a bucket's replication, and the JSON in which clients tell of one.
+//! Defines the admin calls for bucket replication targets and the JSON format of a target.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -66,40 +66,44 @@ struct Credentials {
     session_token: String,
 }
 
-/// A target as a client tells of it: of no bucket yet. Its secret may be left out.
+/// Parses a client's target definition. It has no source bucket yet, and its secret key may be
+/// omitted.
 pub fn parse(document: &[u8]) -> Result<RemoteTarget, Refusal> {
     // What the parser says may quote the document.
     let told: Told = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
     let credentials = told.credentials.unwrap_or_default();
     let not_done = [
         (told.r#type != "replication", "a type other than replication"),
-        (told.bandwidthlimit > 0, "a limit of the bandwidth"),
+        (told.bandwidthlimit > 0, "a bandwidth limit"),
         (told.replication_sync, "synchronous replication"),
         (
             !told.api.is_empty() && !told.api.eq_ignore_ascii_case("s3v4"),
             "a signature other than S3v4",
         ),
-        (!told.storageclass.is_empty(), "a storage class; a rule may name one"),
+        (!told.storageclass.is_empty(), "a storage class; set it in the replication rule instead"),
         (!credentials.session_token.is_empty(), "temporary credentials"),
-        (told.edge, "an edge"),
+        (told.edge, "an edge target"),
     ];
     if let Some((_, what)) = not_done.into_iter().find(|(is_asked, _)| *is_asked) {
         return Err(Refusal::because(Reason::RemoteTargetNotDone, what));
     }
     if told.endpoint.contains('@') || told.endpoint.parse::<http::uri::Authority>().is_err() {
-        return Err(Refusal::because(Reason::InvalidArgument, "the endpoint is HOST or HOST:PORT"));
+        return Err(Refusal::because(
+            Reason::InvalidArgument,
+            "the endpoint must be HOST or HOST:PORT",
+        ));
     }
     if !told.region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
         return Err(Refusal::because(
             Reason::InvalidArgument,
-            "a region has letters, digits and dashes",
+            "the region may contain only letters, digits and dashes",
         ));
     }
     let path_style = match told.path.as_str() {
         "" | "auto" => None,
         "on" => Some(true),
         "off" => Some(false),
-        _ => return Err(Refusal::because(Reason::InvalidArgument, "path is on, off or auto")),
+        _ => return Err(Refusal::because(Reason::InvalidArgument, "path must be on, off or auto")),
     };
     let host = told.endpoint.split(':').next().unwrap_or_default();
     if path_style == Some(false) && (host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok()) {

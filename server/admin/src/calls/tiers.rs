@@ -1,4 +1,4 @@
-//! Calls about tiers, and the JSON in which clients tell of one.
+//! Defines the admin calls for tiers and the JSON format of a tier.
 
 use basalt_iam::identity::Tier;
 use basalt_iam::policy::Action;
@@ -74,7 +74,7 @@ struct Place {
     storage_class: String,
 }
 
-/// A tier as a client tells of it, and its name.
+/// Parses a client's tier definition into its name and configuration.
 pub fn parse(document: &[u8]) -> Result<(String, Tier), Refusal> {
     // What the parser says may quote the document.
     let told: Told = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
@@ -93,15 +93,16 @@ pub fn parse(document: &[u8]) -> Result<(String, Tier), Refusal> {
         || host.contains('@')
         || host.parse::<http::uri::Authority>().is_err()
     {
-        return invalid("the endpoint is http:// or https:// with HOST or HOST:PORT");
+        return invalid("the endpoint must be http://HOST[:PORT] or https://HOST[:PORT]");
     }
     if !is_word(&place.region) || !is_word(&place.storage_class) {
         return invalid(
-            "a region and a storage class have letters, digits, dashes and underscores",
+            "the region and storage class may contain only letters, digits, dashes and \
+             underscores",
         );
     }
     if place.prefix.len() > PREFIX_BYTES_MAX || place.prefix.contains(char::is_control) {
-        return invalid("the prefix has at most 512 bytes, and no control characters");
+        return invalid("the prefix must have at most 512 bytes and no control characters");
     }
     let (endpoint, is_secure) = (host.to_owned(), scheme == "https");
     let (access_key, secret) = credentials(place.access_key, place.secret_key)?;
@@ -136,7 +137,7 @@ fn check_name(name: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Those that a tier is to have from now on.
+/// Parses the new credentials of a tier.
 pub fn parse_credentials(document: &[u8]) -> Result<(String, Secret), Refusal> {
     let told: Value = serde_json::from_slice(document).map_err(|_| Reason::BodyUnreadable)?;
     let text = |name: &str| told[name].as_str().unwrap_or_default().to_owned();
@@ -150,7 +151,7 @@ fn credentials(access_key: String, secret: String) -> Result<(String, Secret), R
     }
 }
 
-/// Without its secret.
+/// Describes a tier, without its secret key.
 pub fn told(name: &str, tier: &Tier) -> Value {
     let scheme = if tier.is_secure { "https" } else { "http" };
     let place = json!({

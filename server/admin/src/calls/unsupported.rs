@@ -1,9 +1,9 @@
-//! Questions about what this server does not have, answered as by a server that has none of it: tools ask them
-//! before they show anything.
+//! Fixed responses to admin calls about unsupported features. Tools make these calls before they
+//! show anything, so queries are answered as by a server on which the feature is not configured.
 
 use basalt_iam::policy::Action;
 
-/// One such question.
+/// An admin call with a fixed response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unset {
     call: (&'static str, &'static str),
@@ -25,11 +25,14 @@ const fn put(path: &'static str, action: Action, why: &'static str) -> Unset {
 }
 
 const NO_UPDATE: &str = "`mc admin replicate update` is not implemented. To give a site another address, repeat `mc admin replicate add` with all sites.";
-const NO_RESYNC: &str = "`mc admin replicate resync` is not implemented. Sites catch up by themselves; one that has lost versions is removed, and added again empty.";
-const POOLS_STAY: &str = "Pools are not taken away here. Replace their drives one by one, or copy the buckets to another deployment.";
+const NO_RESYNC: &str = "`mc admin replicate resync` is not implemented. Sites catch up automatically. If a site has lost \
+ versions, remove it and add it again empty.";
+const POOLS_STAY: &str = "Decommissioning pools is not supported. Replace their drives one by one, or copy the buckets to \
+ another deployment.";
 const NO_BACKLOG: &str =
-    "The backlog of replication is not listed; `mc replicate status` tells how long it is.";
-const KEYS_MOVE: &str = "Keys move to a new pool until it has its share; that cannot be stopped.";
+    "Listing the replication backlog is not supported; `mc replicate status` shows its size.";
+const KEYS_MOVE: &str =
+    "Rebalancing cannot be stopped; it runs until the new pool has its share of the keys.";
 
 const QUESTIONS: [Unset; 8] = [
     told("list-jobs", Action::ListBatchJobs, r#"{"jobs":[]}"#),

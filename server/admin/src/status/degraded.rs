@@ -37,7 +37,7 @@ pub struct Query {
     marker: Option<Marker>,
 }
 
-/// Where the walk goes on: in this bucket, behind this version or at its beginning.
+/// Where the listing resumes: in this bucket, after this version or at the start.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Marker {
     bucket: String,
@@ -55,7 +55,7 @@ impl Query {
         let marker = match parameters.one("marker") {
             "" => None,
             text => Some(Marker::decode(text).ok_or_else(|| {
-                invalid("marker must be the nextMarker of an earlier answer".to_owned())
+                invalid("marker must be the nextMarker of an earlier response".to_owned())
             })?),
         };
         let [bucket, prefix] = ["bucket", "prefix"].map(|name| parameters.one(name).to_owned());

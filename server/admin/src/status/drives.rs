@@ -1,4 +1,4 @@
-//! Drives as the admin API describes them.
+//! The JSON description of drives in the admin API.
 
 use basalt_cluster::health::progress::Progress;
 use basalt_cluster::health::{DriveState, SetState};
@@ -12,12 +12,12 @@ pub(crate) fn used_bytes(status: &DriveStatus) -> u64 {
     status.capacity_bytes.saturating_sub(status.free_bytes)
 }
 
-/// Until the drives have been looked at, none is known to be online.
+/// The state of a drive. No drive counts as online before the first probe.
 pub(crate) fn state(sets: &[SetState], set: SetIndex, position: DriveIndex) -> DriveState {
     sets.get(usize::from(set.0)).map_or(DriveState::Offline, |set| set.drive_state(position))
 }
 
-/// The drive of a seat. Its device is not looked up: it is told as 0:0.
+/// Describes the drive at a position. The device number is always reported as 0:0.
 pub(crate) fn drive(
     places: &Places,
     sets: &[SetState],
@@ -79,7 +79,7 @@ fn heal_info(drive: &Value, fill: &Progress) -> Value {
     })
 }
 
-/// Every seat, set by set.
+/// All drive positions, ordered by erasure set.
 pub(crate) fn seats(places: &Places) -> impl Iterator<Item = (SetIndex, DriveIndex)> + '_ {
     places.seats.iter().zip(0..).flat_map(|(seats, set)| {
         (0..seats.len() as u8).map(move |position| (SetIndex(set), DriveIndex(position)))

@@ -1,9 +1,10 @@
-//! `mc admin heal` of a bucket: a walk over its versions that says of each what drives have of it, and has mended what
-//! they lack. Sets repair themselves without it; this is for who wants to know now.
+//! Heal sequences (`mc admin heal` on a bucket): walks the versions, reports the drive state of
+//! each, and heals missing shards. Erasure sets also heal automatically; this call gives an
+//! immediate result.
 //!
-//! A client begins a walk and asks for what was found again and again. Each question goes on where the last one
-//! ended: how far the walk is stands in the store, so any core of any node answers, and a walk that nobody asks for
-//! any more does nothing. What was told is not told again.
+//! A client starts a sequence and polls for results. Each poll resumes where the previous one
+//! ended. Progress is stored, so any core of any node can serve a poll, and a sequence that is no
+//! longer polled does no work. Each result is reported once.
 
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ pub enum Step {
     Stop,
 }
 
-/// What clients may wish; they are told it again.
+/// The client's heal options, which responses echo.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Options {
@@ -77,7 +78,7 @@ impl Options {
     }
 }
 
-/// How far one is.
+/// The stored progress of a heal sequence.
 #[derive(Serialize, Deserialize)]
 struct Walk {
     bucket: String,
@@ -101,7 +102,7 @@ impl Walk {
     }
 }
 
-/// Answers on one core.
+/// Serves heal sequences on one core.
 pub(crate) struct Walks<'a> {
     pub(crate) store: &'a Store,
     pub(crate) places: &'a Places,
@@ -151,7 +152,7 @@ impl Walks<'_> {
     async fn go_on(&self, token: &str) -> Result<Value> {
         let before = self.store.value_to_change(&format!("{WALKS}{token}")).await?;
         let Some(mut walk) = before.bytes.as_ref().and_then(decode) else {
-            let detail = "Nothing is known of it: it has been told to its end, or was stopped.";
+            let detail = "Unknown heal sequence: it has finished or was stopped.";
             return Ok(
                 json!({"Summary": "stopped", "Detail": detail, "Settings": {}, "Items": []}),
             );

@@ -1,5 +1,5 @@
-//! The message of `mc admin heal` without a bucket: sets with their drives, and which of these are being filled. Nobody
-//! has to begin that.
+//! Builds the response to `mc admin heal` without a bucket: erasure sets, their drives, and which
+//! drives are healing. Drive healing starts automatically.
 
 use basalt_cluster::health::SetState;
 use basalt_cluster::layout::Places;

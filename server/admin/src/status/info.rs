@@ -1,4 +1,4 @@
-//! The message of `mc admin info`: nodes with their drives, sets, pools.
+//! Builds the response to `mc admin info`: nodes, drives, erasure sets and pools.
 
 use basalt_cluster::health::{SetState, State};
 use basalt_cluster::layout::Places;
@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use super::drives;
 use super::usage::total;
 
-/// What is told beside the drives.
+/// The inputs of the response other than drive state.
 pub(crate) struct About<'a> {
     pub nodes: &'a [NodeState],
     pub deployment: DeploymentId,

@@ -1,4 +1,5 @@
-//! The message of `mc admin decommission status`: which pools there are. None is ever emptied to be taken away.
+//! Builds the pool list for `mc admin decommission status`. Decommissioning itself is not
+//! supported.
 
 use basalt_cluster::health::SetState;
 use basalt_cluster::layout::Places;
@@ -37,7 +38,7 @@ pub(crate) fn message(places: &Places, sets: &[SetState], now: WallMs) -> Value 
     pools.collect()
 }
 
-/// The sum of a figure over the drives of a pool that answer, less the share of parity.
+/// Sums a figure over a pool's online drives and subtracts the parity share.
 pub(crate) fn for_objects(
     places: &Places,
     sets: &[SetState],
@@ -51,7 +52,7 @@ pub(crate) fn for_objects(
     sum / pool.drives as u64 * (pool.drives as u64 - parity)
 }
 
-/// Of the message about `all` pools, the one that is named: by its argument of the command line, or by its number.
+/// Selects one pool from the response for `all` pools, by its command-line argument or its number.
 pub fn named(all: &str, parameters: &Parameters) -> Result<String, Refusal> {
     let all: Vec<Value> = serde_json::from_str(all).expect("it was written here");
     let name = parameters.one("pool");
@@ -61,7 +62,7 @@ pub fn named(all: &str, parameters: &Parameters) -> Result<String, Refusal> {
     };
     found.map(Value::to_string).ok_or_else(|| {
         let there: Vec<&str> = all.iter().filter_map(|pool| pool["cmdline"].as_str()).collect();
-        let what = format!("there is no pool '{name}'; name one of {}", there.join(", "));
+        let what = format!("there is no pool '{name}'; specify one of {}", there.join(", "));
         Refusal::because(Reason::InvalidArgument, what)
     })
 }

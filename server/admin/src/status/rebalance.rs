@@ -1,7 +1,8 @@
-//! The message of `mc admin rebalance status`: what each pool has given away since the last one was added.
+//! Builds the response to `mc admin rebalance status`: how much each pool has moved out since the
+//! last pool was added.
 //!
-//! A pool is told as completed only when no move is left or due, and each of its sets has found under the present
-//! assignment that it holds nothing of others any more.
+//! A pool is reported as completed only when no move is running or due, and each of its erasure
+//! sets has verified under the current assignment that it holds no data of other sets.
 
 use std::rc::Rc;
 

@@ -1,5 +1,5 @@
-//! What the background is at, as `mc admin scanner status` reads it: the passes of the survey, and the drives that are
-//! being verified.
+//! Builds the responses to `mc admin scanner status`: usage scanner cycles and the drives being
+//! scrubbed.
 
 use basalt_cluster::health::SetState;
 use basalt_cluster::layout::Places;
@@ -12,8 +12,8 @@ use crate::metrics::usage_scanner::Cycles;
 /// What clients take for no time at all.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// One message of several, about the nodes that are `named`, or else all. Clients stop reading after the one that
-/// `is_last`. The cycles are this node's: it knows no others.
+/// One message of the stream, about the `named` nodes or else all. Clients stop reading after the
+/// one that `is_last`. Only this node's cycles are reported.
 pub(crate) fn message(
     places: &Places,
     (sets, cycles): (&[SetState], &Cycles),
@@ -52,7 +52,8 @@ pub(crate) fn message(
     })
 }
 
-/// The same for every bucket: drives count what it has while it changes, and are verified whole.
+/// The scan status of a bucket. It is the same for all buckets, because drives count usage as it
+/// changes and are scrubbed as a whole.
 pub(crate) fn of_bucket(places: &Places, sets: &[SetState], now: WallMs) -> Value {
     let told = sets.iter().map(|set| {
         let (pool, id) = places.pool_of(set.set);

@@ -1,4 +1,4 @@
-//! The message of `storageinfo`: all drives, and how they are used.
+//! Builds the `storageinfo` response: all drives and their usage.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::drives;
 
-/// The number of "erasure coded" among the kinds of backends.
+/// MinIO's number for the erasure-coded backend type.
 pub(crate) const ERASURE: u8 = 2;
 
 pub(crate) fn message(places: &Places, sets: &[SetState]) -> Value {

@@ -1,4 +1,4 @@
-//! How much there is: the message of `datausageinfo`, and what other messages say of it.
+//! Builds the `datausageinfo` response and the usage totals of other responses.
 
 use basalt_cluster::health::SetState;
 use basalt_engine::request::DriveStatus;
@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::drives;
 use super::usage_cache::Known;
 
-/// What clients take for "never".
+/// The timestamp that clients read as "never".
 pub(crate) const NEVER: &str = "0001-01-01T00:00:00Z";
 
 pub(crate) fn message(sets: &[SetState], known: &Known) -> Value {

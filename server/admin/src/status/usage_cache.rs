@@ -1,5 +1,5 @@
-//! What buckets have, for those who must be answered while a set is away: the others are counted as they are, and that one
-//! as it was counted last, or not at all.
+//! Bucket usage for callers that need a result while an erasure set is unavailable. Such a set
+//! contributes its last known usage, or nothing; the other sets are counted live.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ pub struct Known {
     pub hindrance: Option<Error>,
 }
 
-/// The last count of each set, on one core. Clones share it.
+/// The last known usage of each erasure set, on one core. Clones share it.
 #[derive(Clone, Default)]
 pub struct Census(Rc<RefCell<Last>>);
 

@@ -44,7 +44,7 @@ impl Asset {
         ASSETS.iter().find(|asset| asset.name == name)
     }
 
-    /// Weak: it stands for both encodings.
+    /// A weak ETag, because it covers both encodings.
     pub(crate) fn etag(&self) -> String {
         format!("W/\"{:016x}\"", xxh3_64(self.gzipped))
     }

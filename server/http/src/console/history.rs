@@ -1,5 +1,6 @@
-//! What the graphs of the console show: a day of samples, in memory. Requests and bytes are counted since the node
-//! started, so any two samples give the mean rate between them, and leaving some out loses nothing.
+//! One day of in-memory samples for the console's graphs. Request and byte counters are cumulative
+//! since the node started, so any two samples give the mean rate between them, and samples can be
+//! skipped.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,7 +12,7 @@ const SAMPLES_MAX: usize = 24 * 3600 / INTERVAL.as_secs() as usize;
 /// Of one graph.
 const POINTS_MAX: usize = 240;
 
-/// Requests are this node's; capacity is of all drives that answer.
+/// This node's request counters and the capacity of all online drives.
 #[derive(Clone, Copy, Default, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Sample {
@@ -34,7 +35,7 @@ impl History {
         self.0.push_back(sample);
     }
 
-    /// Enough for a graph, evenly spread; the newest is the last.
+    /// Evenly spaced samples for a graph, oldest first.
     pub(crate) fn since(&self, from_ms: u64) -> Vec<Sample> {
         let recent = || self.0.iter().rev().take_while(|sample| sample.at_ms >= from_ms);
         let step = recent().count().div_ceil(POINTS_MAX).max(1);

@@ -1,13 +1,15 @@
-//! A session of the console. It has two halves, and neither lets anybody in without the other:
+//! Console sessions. A session has two parts, and authentication needs both:
 //!
-//! - a cookie that no script reads, which names an access key and an end, and is signed with that key's secret;
-//! - a token that the page has drawn and keeps in the storage of its origin, which the signature covers too.
+//! - a cookie that scripts cannot read, which holds an access key and an expiry time and is signed
+//!   with that key's secret;
+//! - a random token that the page keeps in its origin's storage, which the signature also covers.
 //!
-//! Cookies do not tell ports apart: a stored page on the port of S3 can have the cookie sent, and any service of the
-//! same host receives it. Neither has the token.
+//! Cookies are not isolated by port: a page stored on the S3 port can cause the cookie to be sent,
+//! and every service on the host receives it. Neither has the token.
 //!
-//! A session is stored only once it is signed out, and it holds no secret. So it is good on every node, root's also while no drive
-//! answers, and it ends when its access key does or gets another secret. Only who has the secret can make one.
+//! A session holds no secret and is stored only after sign-out. It is therefore valid on every
+//! node, and root's session works even when all drives are offline. It ends when its access key
+//! becomes invalid or gets a new secret. Creating a session requires the secret.
 
 use basalt_wire::secret::Secret;
 use base64::Engine;
@@ -20,7 +22,8 @@ pub(crate) const LASTS_SECONDS: u64 = 12 * 3600;
 const PIECE_BYTES: usize = 3800;
 const PIECES: usize = 2;
 
-/// The half that the page keeps: 256 bits in hexadecimal. This is its hash, which stands for it in addresses.
+/// The hash of the page's token (256 bits in hexadecimal). URLs carry this hash instead of the
+/// token.
 #[derive(Clone)]
 pub(crate) struct PageToken(String);
 
@@ -38,7 +41,7 @@ impl PageToken {
         &self.0
     }
 
-    /// What something is sealed for that this page alone may bring back.
+    /// The encryption context for data that only this page may present.
     pub(crate) fn purpose(&self) -> String {
         format!("basalt console {}", self.0)
     }
@@ -49,8 +52,8 @@ impl PageToken {
         std::array::from_fn(|piece| format!("basalt-console-{mark}-{piece}"))
     }
 
-    /// Values of `Set-Cookie` that keep `value`, or nothing where it is empty. They name no path, so they go to where
-    /// they came from, wherever a proxy has put that.
+    /// `Set-Cookie` values that store `value`, or clear it if it is empty. They set no path, so
+    /// they work under any proxy prefix.
     pub(crate) fn cookies(&self, mut value: &str, is_secure: bool) -> [String; PIECES] {
         let secure = if is_secure { "; Secure" } else { "" };
         self.cookie_names().map(|name| {
@@ -90,7 +93,7 @@ impl Session {
     }
 }
 
-/// What a cookie says, before it is believed.
+/// The contents of a session cookie before verification.
 pub(crate) struct Claimed {
     session: Session,
     signature: Vec<u8>,

@@ -1,9 +1,9 @@
-//! What a core remembers of identities, and for how long it may go by that.
+//! The per-core IAM cache and its lease.
 //!
-//! One register, the *revision*, is written anew after every change. A core trusts what it has looked up for a
-//! [`LEASE`] from the moment at which it began to read the revision, and forgets all of it when that has changed.
-//! Whoever changes something writes the revision and then waits for longer than a lease: afterwards no core goes by
-//! what was before, be it on a node that nobody reaches. Only lengths of time are compared, never two clocks.
+//! Every change rewrites one register, the *revision*. A core trusts its cache for one [`LEASE`]
+//! from the moment it began to read the revision, and clears the cache when the revision changes. A
+//! writer updates the revision and then waits longer than a lease. After that no core uses the old
+//! state, even on an unreachable node. The protocol compares only durations, never two clocks.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -145,12 +145,12 @@ impl Known {
 }
 
 impl Identities {
-    /// Whom an access key stands for, as of no earlier than this call.
+    /// The subject of an access key, reflecting all changes acknowledged before this call.
     pub async fn subject(&self, access_key: &str) -> Result<Option<Rc<Subject>>> {
         self.remembered(access_key, self.look_up(access_key)).await
     }
 
-    /// Whom a session token stands for that comes with this access key, likewise.
+    /// As [`Self::subject`], for an access key with a session token.
     pub async fn temporary(&self, access_key: &str, token: &str) -> Result<Option<Rc<Subject>>> {
         // No access key has a slash, and a digest is short whatever somebody sends.
         let digest = Sha256::digest(token.as_bytes());
@@ -173,7 +173,7 @@ impl Identities {
         Ok(subject)
     }
 
-    /// Returns when all changes that were made so far bind on every core of every node.
+    /// Returns when all changes so far are in force on every core of every node.
     pub async fn publish(&self) -> Result<()> {
         let runtime = self.store.runtime();
         let revision = Bytes::copy_from_slice(&runtime.random_u128().to_le_bytes());
@@ -190,12 +190,12 @@ impl Identities {
         Ok(())
     }
 
-    /// Another one after each change that was published.
+    /// The current revision, which differs after each published change.
     pub async fn revision(&self) -> Result<Option<Bytes>> {
         Ok(self.store.value(REVISION).await?)
     }
 
-    /// Forgets what may have been changed since.
+    /// Drops cache entries that may be stale.
     pub(super) async fn be_current(&self) -> Result<()> {
         let age = self.known.age(self.store.runtime().now());
         match age.filter(|age| *age < LEASE) {

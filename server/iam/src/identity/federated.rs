@@ -1,5 +1,5 @@
-//! What people may do whom a provider of identities knows, and not the store. It is decided by the providers and the
-//! policies of the moment: who was let in by a provider that is gone is nobody.
+//! Resolves the permissions of federated users from the current providers and policies. A user
+//! whose provider was removed has no access.
 
 use std::rc::Rc;
 
@@ -17,7 +17,7 @@ use crate::providers::{Guest, Providers, Standing};
 const READS_AT_ONCE: usize = 64;
 
 impl Identities {
-    /// Those that are switched on, as of no earlier than this call.
+    /// The enabled providers, reflecting all changes acknowledged before this call.
     pub async fn providers(&self) -> Result<Rc<Providers>> {
         self.be_current().await?;
         if let Some(providers) = self.known.providers() {
@@ -25,7 +25,7 @@ impl Identities {
         }
         let generation = self.known.generation();
         let unclear =
-            |reason| Error::Unclear { what: "the settings of providers".to_owned(), reason };
+            |reason| Error::Unclear { what: "the identity provider settings".to_owned(), reason };
         let mut stored = stored_settings::kept(&self.store).await.map_err(|error| match error {
             stored_settings::Error::Store(error) => error.into(),
             other => unclear(format!("{other:?}")),
@@ -40,7 +40,7 @@ impl Identities {
         Ok(providers)
     }
 
-    /// `None` where its provider is gone.
+    /// Resolves a federated user; `None` if its provider no longer exists.
     pub async fn guest(&self, guest: &Guest) -> Result<Option<Owner>> {
         let Some(names) = self.policies_of_guest(guest).await? else { return Ok(None) };
         let rights = Rights::Of(self.policies_named(names).await?);
@@ -48,13 +48,13 @@ impl Identities {
         Ok(Some(Owner { name, rights, guest }))
     }
 
-    /// The policies that it goes by.
+    /// The policies that apply to a federated user.
     pub async fn rights_of_guest(&self, guest: &Guest) -> Result<Vec<Rc<Policy>>> {
         let names = self.policies_of_guest(guest).await?.unwrap_or_default();
         self.policies_named(names).await
     }
 
-    /// The names of its policies, be there such policies or not.
+    /// The names of a federated user's policies, whether or not they exist.
     pub async fn policies_of_guest(&self, guest: &Guest) -> Result<Option<Vec<String>>> {
         let entries = match self.providers().await?.standing(guest) {
             None => return Ok(None),

@@ -1,10 +1,10 @@
-//! The keys that secrets are sealed with at rest. They stand in the store too, wrapped with a key that no drive
-//! has: one that is derived from the root credentials, or the operator's own (`MINIO_KMS_SECRET_KEY`).
+//! The keyring that encrypts secrets at rest. It is stored too, wrapped with a key that is on no
+//! drive: one derived from the root credentials, or the operator's `MINIO_KMS_SECRET_KEY`.
 //!
-//! Where a node starts with other credentials, and is told the former ones, a new key is made, every secret is sealed
-//! anew, and the old key is forgotten a while later ([`Identities::renew_keys_at_start`]). The former credentials open
-//! nothing that is kept, nor anything that is left over on a drive: secrets that were superseded stay there, but the keys as
-//! they were wrapped before do not ([`basalt_engine::veil`]).
+//! When a node starts with new credentials and is given the previous ones, it creates a new key,
+//! re-encrypts every secret and later drops the old key ([`Identities::renew_keys_at_start`]). The
+//! previous credentials then decrypt neither current records nor remnants on a drive: superseded
+//! secrets remain there, but the previously wrapped keys are erased ([`basalt_engine::veil`]).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ const SLOWEST_WRITE: Duration = Duration::from_secs(600);
 /// So many keys fit a record. There are more than two only where credentials change again within minutes.
 const KEYS_MAX: usize = 16;
 
-/// As the keys stand in the store: the newest first.
+/// The keyring in stored form, newest key first.
 #[derive(Default, Serialize, Deserialize)]
 struct Wrapped {
     keys: Vec<WrappedKey>,
@@ -47,7 +47,7 @@ struct WrappedKey {
     is_veiled: bool,
 }
 
-/// The keys, opened. The newest seals, each opens what it has sealed.
+/// The unwrapped keyring. The newest key encrypts; older keys only decrypt.
 pub struct Keys(Vec<Opened>);
 
 struct Opened {
@@ -61,7 +61,7 @@ impl Keys {
         self.0[0].id
     }
 
-    /// `None` where that key is gone.
+    /// Signs `text` with the given key; `None` if that key no longer exists.
     pub fn sign(&self, key: u32, text: &str) -> Option<Vec<u8>> {
         let key = self.0.iter().find(|one| one.id == key)?;
         Some(hmac::sign(&key.signs, text.as_bytes()).as_ref().to_vec())
@@ -97,8 +97,9 @@ impl Identities {
         self.wrapping.master_key()
     }
 
-    /// Changes with the credentials of root, or of a user whom a file declares, and tells nothing of them. Of these the
-    /// store keeps nothing by which their tokens could be ended. Others have no mark.
+    /// A fingerprint of the credentials of root or of a user from the users file, which does not
+    /// reveal them. These users have no stored record through which their tokens could be revoked.
+    /// `None` for other users.
     pub(super) fn mark_of(&self, name: &str, keys: &Keys) -> Option<String> {
         let text = if self.is_root(name) {
             format!("root {name} {:?}", self.wrapping.of_root())
@@ -108,7 +109,7 @@ impl Identities {
         Some(BASE64.encode(&keys.sign(keys.newest(), &text).expect("the newest is there")[..12]))
     }
 
-    /// The keys of this deployment, made where it has none yet.
+    /// This deployment's keyring, created on first use.
     pub async fn keys(&self) -> Result<Rc<Keys>> {
         // A secret that is sealed with a key that others have forgotten is lost.
         self.be_current().await?;
@@ -138,8 +139,9 @@ impl Identities {
         Ok(keys)
     }
 
-    /// Renews the keys once the drives answer, and one without a veil at the end of an upgrade. Ends when only the newest
-    /// is left. What an operator has to do is logged.
+    /// Rotates the keyring once the drives are online; a keyring not yet protected by drive keys is
+    /// rotated when the upgrade ends. Returns when only the newest key remains, and logs any action
+    /// required of the operator.
     pub async fn renew_keys_at_start(self) {
         loop {
             let is_upgraded = self.store.veils_values();
@@ -163,8 +165,9 @@ impl Identities {
         self.store.veils_values() && kept.keys.first().is_some_and(|newest| !newest.is_veiled)
     }
 
-    /// Seals everything anew where the keys are wrapped with former credentials, or had no veil. Names the newest key if
-    /// there are older ones: those stay, since somebody may be slow to write what they have sealed.
+    /// Re-encrypts all secrets if the keyring is wrapped with previous credentials or was not
+    /// protected by drive keys. Returns the newest key if older ones exist. Those are kept, because
+    /// a slow writer may still store a secret encrypted with one.
     pub async fn renew_keys(&self) -> Result<Option<u32>> {
         let before = self.store.value_to_change(KEYS).await?;
         let Some(bytes) = &before.bytes else { return Ok(None) };
@@ -178,8 +181,9 @@ impl Identities {
             let has_room = kept.keys.len() < KEYS_MAX;
             if !has_room {
                 tracing::warn!(
-                    "credentials have changed {KEYS_MAX} times in short succession, and secrets keep their key; leave the nodes \
-                     running for ten minutes, then change them once more"
+                    "credentials changed {KEYS_MAX} times in quick succession, so the key for \
+                     secrets was not rotated; leave the nodes running for ten minutes, then \
+                     change the credentials again"
                 );
             }
             let new = has_room.then(|| self.make(keys.newest().wrapping_add(1)));
@@ -198,7 +202,8 @@ impl Identities {
         if is_due || sealed > 0 {
             tracing::info!(
                 sealed,
-                "secrets of users are sealed anew, with a key that only the present credentials open"
+                "user secrets were re-encrypted with a key that only the current credentials can \
+                 unlock"
             );
         }
         Ok(Some(newest))
@@ -274,9 +279,10 @@ impl Identities {
             keys.push(Opened { id: *id, seals: cipher(&key), signs });
         }
         match keys.is_empty() {
-            true => {
-                Err(Error::Unclear { what: KEYS.to_owned(), reason: "no key is there".to_owned() })
-            }
+            true => Err(Error::Unclear {
+                what: KEYS.to_owned(),
+                reason: "the keyring is empty".to_owned(),
+            }),
             false => Ok((Keys(keys), is_former)),
         }
     }

@@ -1,7 +1,8 @@
-//! Access keys and temporary credentials of people whom a directory knows follow it: they go by the groups that their owner
-//! is in. When it has left, keys are switched off and temporary credentials end.
+//! Synchronises the service accounts and temporary credentials of LDAP users with the directory.
+//! They follow their owner's group memberships. When the owner leaves the directory, service
+//! accounts are disabled and temporary credentials are revoked.
 //!
-//! Invariants: a directory that does not answer changes nothing. No key is removed here, and none is switched on.
+//! Invariants: an unreachable directory changes nothing. The sync never removes or enables a key.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -18,7 +19,7 @@ use crate::providers::{Guest, Source};
 const ASKED_EVERY: Duration = Duration::from_secs(600);
 
 impl Identities {
-    /// Runs for as long as the core does, and asks while it `is_in_charge`.
+    /// Runs for the lifetime of the core, and queries the directory while the core `is_in_charge`.
     pub async fn follow_directory_forever(
         &self,
         client: &Client,
@@ -29,7 +30,8 @@ impl Identities {
             if is_in_charge().await
                 && let Err(error) = self.follow_directory(client).await
             {
-                tracing::warn!(%error, "access keys and sessions were not compared with the directory: those of people who have left it go on until the next try");
+                tracing::warn!(%error, "LDAP sync failed: access keys and sessions of users removed from the directory \
+                 stay valid until the next attempt");
             }
         }
     }
@@ -39,7 +41,8 @@ impl Identities {
         let Some(directory) = &providers.ldap else { return Ok(()) };
         if !client.is_whole(directory).await {
             tracing::warn!(
-                "the directory (LDAP) does not answer, or lacks a search base: access keys and sessions of people who have left it go on"
+                "the LDAP server is unreachable or lacks a search base: access keys and sessions \
+                 of users removed from the directory stay valid"
             );
             return Ok(());
         }
@@ -55,7 +58,7 @@ impl Identities {
             }
             if !people.contains_key(user) {
                 let known = client.known(directory, user).await.inspect_err(|error| {
-                    tracing::warn!(user, %error, "the access keys and sessions of somebody stay as they are");
+                    tracing::warn!(user, %error, "LDAP sync failed for a user, whose access keys and sessions are unchanged");
                 });
                 people.insert(user.clone(), known);
             }
@@ -95,7 +98,8 @@ impl Identities {
             tracing::warn!(
                 access_key = name,
                 owner = was.name,
-                "an access key is switched off, since the directory knows its owner no more; `mc idp ldap accesskey enable` undoes that"
+                "access key disabled because its owner is no longer in the LDAP directory; \
+                 `mc idp ldap accesskey enable` enables it again"
             );
         }
         self.publish().await

@@ -1,5 +1,5 @@
-//! What is kept of each identity, and its form at rest: a JSON document of named members, so that a later release
-//! can add some. docs/internals/format.md, "Identities", has examples.
+//! The IAM record types and their stored format. Records are JSON objects, so later releases can
+//! add fields. docs/internals/format.md, "Identities", has examples.
 
 use basalt_wire::secret::Secret;
 use bytes::Bytes;
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::providers::Guest;
 
-/// The member that stands in root's access keys and in no others.
+/// The field that only root's service accounts have.
 pub(super) const OF_ROOT: &str = "of_root";
 
-/// Something that [`super::Identities`] keeps by name.
+/// A record type that [`super::Identities`] stores by name.
 pub trait Kept: Serialize + DeserializeOwned + 'static {
     /// Where the names of its values begin.
     const FOLDER: &'static str;
@@ -23,7 +23,7 @@ pub trait Kept: Serialize + DeserializeOwned + 'static {
     fn name_root(&mut self, _root: &str) {}
 }
 
-/// Somebody with an access key and a secret, by the access key.
+/// A local user, stored under its access key.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct User {
     #[serde(skip)]
@@ -41,7 +41,7 @@ pub struct User {
     pub birth: Option<u64>,
 }
 
-/// Policies that several users have in common. Who is in it stands with the users.
+/// Policies that several users share. Membership is stored in the user records.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Group {
     pub enabled: bool,
@@ -57,8 +57,8 @@ pub struct NamedPolicy {
     pub updated_ms: u64,
 }
 
-/// A bucket of another store that one of this is replicated to, and who this store is there. By the name of its source,
-/// a slash and its id.
+/// A remote bucket that a local bucket replicates to, with its credentials. It is stored under
+/// `<source bucket>/<id>`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RemoteTarget {
     #[serde(skip)]
@@ -89,7 +89,7 @@ impl Kept for RemoteTarget {
     }
 }
 
-/// A bucket of another store that has the bytes of versions, and who this store is there.
+/// A remote bucket that holds the data of transitioned versions, with its credentials.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Tier {
     #[serde(skip)]
@@ -108,7 +108,7 @@ pub struct Tier {
 }
 
 impl Tier {
-    /// As far as a request to it goes.
+    /// The tier's connection details as a remote target.
     pub fn as_target(&self) -> RemoteTarget {
         let Self { secret, access_key, endpoint, is_secure, bucket, region, .. } = self.clone();
         let (arn, pause_max_s, source) = Default::default();
@@ -137,7 +137,8 @@ impl Kept for Tier {
     }
 }
 
-/// A further key of a user or of root, which may do no more than these: MinIO's service account.
+/// A service account: an additional key of a user or of root, with at most its parent's
+/// permissions.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct AccessKey {
     /// Whose it is: a user's access key, or root's.
@@ -159,7 +160,7 @@ pub struct AccessKey {
     pub guest: Option<Guest>,
 }
 
-/// What an entry of a directory has here, by its distinguished name.
+/// The policies attached to an LDAP entry, stored under its distinguished name.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DirectoryEntry {
     /// A group's, whose members have them.
@@ -220,7 +221,7 @@ struct Read<T> {
     sealed: Option<String>,
 }
 
-/// `sealed` is its secret, where it has one.
+/// Encodes a record. `sealed` is its encrypted secret, if it has one.
 pub(super) fn encode<T: Kept>(value: &T, sealed: Option<String>) -> Bytes {
     assert_eq!(value.secret().is_some(), sealed.is_some(), "every secret is sealed");
     serde_json::to_vec(&Written { value, sealed }).expect("texts, numbers and lists").into()
@@ -231,7 +232,7 @@ pub(super) fn decode<T: Kept>(bytes: &[u8]) -> Result<(T, Option<String>), Strin
         serde_json::from_slice::<Read<T>>(bytes).map_err(|error| error.to_string())?;
     match value.secret().is_some() == sealed.is_some() {
         true => Ok((value, sealed)),
-        false => Err("a secret is missing, or one too many is there".to_owned()),
+        false => Err("the record has a missing or unexpected secret".to_owned()),
     }
 }
 

@@ -1,7 +1,8 @@
-//! Which temporary credentials a user, or root, has got: noted for administrators who ask, and for nothing else. No
-//! request goes by it, and it holds no secret.
+//! Records the temporary credentials issued to a user or root, only so that administrators can list
+//! them. Authentication never uses these records, and they hold no secrets.
 //!
-//! Each holder has one value with its newest ones, so nothing has to be swept, and nobody fills drives by signing in.
+//! Each holder has one value with its newest sessions, so no sweeping is needed and sign-ins cannot
+//! fill the drives.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -16,7 +17,7 @@ use super::records::Kept;
 use super::{Identities, Result};
 
 pub(super) const NOTED_MAX: usize = 32;
-/// Credentials are given out after this long, noted or not.
+/// After this timeout, credentials are issued even if they were not recorded.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -33,7 +34,7 @@ pub struct Session {
     pub(super) mark: Option<String>,
 }
 
-/// Of one holder, by its name; the newest first. Some may have ended.
+/// One holder's sessions, newest first, stored under its name. Some may have expired.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Sessions {
     sessions: Vec<Session>,
@@ -44,7 +45,7 @@ impl Kept for Sessions {
 }
 
 impl Identities {
-    /// People sign in also while nothing can be written.
+    /// Records a session on a best-effort basis: sign-in must work without write quorum.
     pub(super) async fn note_session(&self, holder: &str, session: Session) {
         let noting = self.change::<Sessions, Infallible>(holder, |before| {
             let mut sessions = before.unwrap_or_default().sessions;
@@ -55,11 +56,14 @@ impl Identities {
         });
         let late = self.store.runtime().sleep(PATIENCE);
         if !matches!(select(pin!(noting), pin!(late)).await, Either::Left((Ok(()), _))) {
-            tracing::debug!(holder, "temporary credentials were given out, and may not be listed");
+            tracing::debug!(
+                holder,
+                "temporary credentials were issued but may be missing from listings"
+            );
         }
     }
 
-    /// Those that are good now and `wanted`, each with its holder.
+    /// The valid sessions that are `wanted`, each with its holder.
     pub async fn sessions(
         &self,
         wanted: impl Fn(&str, &Session) -> bool,

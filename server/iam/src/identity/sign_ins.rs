@@ -1,9 +1,10 @@
-//! Stored sign-ins, which a session token refers to by a visit.
+//! Stored sign-ins of federated users, which session tokens refer to by a sign-in ID (`visit`).
 //!
 //! Every user of a directory is stored, and its tokens go by what the directory has said last ([`super::ldap_sync`]). A user
 //! of an OpenID provider is stored only if its claims do not fit into a token; that record never changes its guest.
 //!
-//! Invariant: a token whose visit is not on the drives has ended. So whatever is lost here lets nobody in.
+//! Invariant: a token whose sign-in is not on the drives is invalid, so losing a record never
+//! grants access.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,7 +24,8 @@ use super::sessions::PATIENCE;
 use super::{Identities, Result, Unchanged};
 use crate::providers::{Guest, Source};
 
-/// How long a token is good at most whose visit could not be noted, and which follows nothing: the least that may be asked for.
+/// The maximum lifetime of a token whose sign-in could not be stored, and which therefore does not
+/// follow the directory. It equals the shortest lifetime that a client may request.
 pub(super) const UNNOTED_SECONDS: u64 = 900;
 /// A visitor is kept for so much longer than its last token. Sign-ins that follow each other write nothing then.
 const SPARE_MS: u64 = 6 * 3_600_000;
@@ -51,7 +53,8 @@ fn name_of(guest: &Guest) -> String {
     BASE64.encode(Sha256::digest(who.expect("texts")))
 }
 
-/// What a token keeps of a stored guest: enough to find the record together with the visit.
+/// The part of a stored federated user that a token carries: with the sign-in ID, enough to find
+/// the record.
 pub(super) fn abridged(guest: &Guest) -> Guest {
     let mut source = guest.source.clone();
     match &mut source {
@@ -62,8 +65,8 @@ pub(super) fn abridged(guest: &Guest) -> Guest {
 }
 
 impl Identities {
-    /// The visit of a guest who gets a token that `expires_ms`. `None` where that cannot be noted: people
-    /// sign in also while nothing can be written.
+    /// Stores a sign-in whose token expires at `expires_ms` and returns its ID. `None` if the write
+    /// fails: sign-in must work without write quorum.
     pub(super) async fn note_visit(&self, guest: &Guest, expires_ms: u64) -> Option<String> {
         let name = name_of(guest);
         let new = match guest.source {
@@ -92,12 +95,12 @@ impl Identities {
                 "a sign-in could not be written to the drives: it gets credentials for {UNNOTED_SECONDS} s only, or none if its groups do not fit into a session token"
             );
         } else if has_changed && let Err(error) = self.publish().await {
-            tracing::debug!(%error, "earlier sessions go by the new groups within a minute");
+            tracing::debug!(%error, "existing sessions will use the new groups within a minute");
         }
         is_noted.then_some(visit)
     }
 
-    /// Who the `guest` of that visit is by now; `None` where the visit is over.
+    /// The current state of the user of a sign-in; `None` if the sign-in has ended.
     pub async fn visitor(&self, guest: &Guest, visit: &str) -> Result<Option<Guest>> {
         let name = match guest.source {
             Source::Ldap { .. } => name_of(guest),
@@ -107,7 +110,7 @@ impl Identities {
         Ok(visitor.filter(|visitor| visitor.visit == visit).map(|visitor| visitor.guest))
     }
 
-    /// Those with a token that may be good. The others are forgotten.
+    /// The federated users who may still have a valid token. Removes the records of the others.
     pub(super) async fn visitors(&self) -> Result<Vec<Guest>> {
         let (now_ms, mut present) = (self.store.runtime().wall().0, Vec::new());
         let stays = |visitor: &Visitor| visitor.until_ms >= now_ms;
@@ -120,7 +123,7 @@ impl Identities {
         Ok(present)
     }
 
-    /// Unless it has signed in with other groups since it `was` that guest.
+    /// Updates a stored user from `was` to `now`, unless it has since signed in with other groups.
     pub(super) async fn let_visitor_follow(&self, was: &Guest, now: Option<&Guest>) -> Result<()> {
         // Under another name the next round would not find it.
         let now = now.filter(|now| name_of(now) == name_of(was));
@@ -132,7 +135,8 @@ impl Identities {
         if now.is_none() {
             tracing::info!(
                 owner = was.name,
-                "temporary credentials end, since the directory knows their owner no more"
+                "temporary credentials revoked because their owner is no longer in the LDAP \
+                 directory"
             );
         }
         self.publish().await

@@ -1,6 +1,7 @@
-//! What is kept of the sites that this deployment replicates with, and who these are when they ask here.
+//! The stored records of site replication peers, and their authentication.
 //!
-//! Invariant: a site is let in for as long as it is kept here, under a name that no user can have, and administers nothing.
+//! Invariant: a site can authenticate as long as its record exists, under a name that no user can
+//! have, and has no admin permissions.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -24,7 +25,7 @@ const RIGHTS: &str = r#"{"Version": "2012-10-17", "Statement": [
         "s3:AbortMultipartUpload", "s3:DeleteObject", "s3:GetBucketVersioning", "s3:GetObject", "s3:ListBucket",
         "s3:PutObject", "s3:PutObjectLegalHold", "s3:PutObjectRetention", "s3:ReplicateDelete", "s3:ReplicateObject"]}]}"#;
 
-/// What a site is called, and where it is.
+/// A site's name and endpoint.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Address {
     pub name: String,
@@ -42,7 +43,7 @@ impl Address {
         format!("{}://{}", if self.is_secure { "https" } else { "http" }, self.endpoint)
     }
 
-    /// One of its buckets, of no source yet.
+    /// A replication target for one of the site's buckets, without a source bucket yet.
     pub fn target(&self, bucket: &str, access_key: String, secret: Secret) -> RemoteTarget {
         RemoteTarget {
             secret,
@@ -59,7 +60,7 @@ impl Address {
     }
 }
 
-/// That this deployment is a site.
+/// This deployment's membership in a site group.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Membership {
     /// The same at all of its sites.
@@ -76,10 +77,10 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// The name of the only one.
+    /// The name of the only membership record.
     pub const OWN: &str = "own";
 
-    /// By which it signs at other sites.
+    /// The access key with which this site signs requests to other sites.
     pub fn access_key(&self) -> String {
         format!("{ACCESS_KEY_PREFIX}{}", self.ticket)
     }
@@ -89,7 +90,7 @@ impl Kept for Membership {
     const FOLDER: &'static str = "site-membership/";
 }
 
-/// Another site, by its ticket, with the secret that only these two have.
+/// A peer site, stored under its site ID, with the secret that only this pair of sites shares.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Site {
     #[serde(skip)]
@@ -113,7 +114,7 @@ impl Subject {
     }
 }
 
-/// An entry of the ledger. It may hold a secret, and is sealed whole.
+/// A site metadata entry. It may hold a secret, so all of it is encrypted.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SealedEntry {
     #[serde(skip)]
@@ -131,7 +132,8 @@ impl Kept for SealedEntry {
 }
 
 impl Identities {
-    /// Its name is that of the value that it is kept in.
+    /// Looks up the site with this access key. The subject is named after the value that stores the
+    /// site.
     pub(super) async fn look_up_site(&self, access_key: &str) -> Result<Option<Subject>> {
         let Some(ticket) = access_key.strip_prefix(ACCESS_KEY_PREFIX) else { return Ok(None) };
         let Some(site) = self.read::<Site>(ticket).await? else { return Ok(None) };
@@ -140,7 +142,8 @@ impl Identities {
         Ok(Some(owner.by(site.secret)))
     }
 
-    /// Shows those of a kind whose names begin so, with their secrets, one at a time.
+    /// Visits the records of a kind whose names have a prefix, one at a time, with secrets
+    /// decrypted.
     pub async fn each_opened<T: Kept>(
         &self,
         beginning: &str,

@@ -14,7 +14,7 @@ pub const CURRENT: &str = "settings/current";
 
 pub const HISTORY: &str = "settings/history/";
 
-/// A change that can be gone back to.
+/// A history entry that can be restored.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Past {
     pub id: String,
@@ -56,12 +56,12 @@ impl From<identity::Error> for Error {
 
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// What is kept, its secrets sealed.
+/// Loads the stored settings without decrypting their secrets.
 pub async fn kept(store: &Store) -> Result<Stored> {
     decode(store.value(CURRENT).await?)
 }
 
-/// Seals secrets anew that an older key has sealed, and says how many those were.
+/// Re-encrypts the secrets that use an older key and returns their number.
 pub async fn seal_anew(store: &Store, keys: &Keys) -> Result<usize> {
     let mut count = seal_current_anew(store, keys).await?;
     for (name, value) in store.values(HISTORY).await? {
@@ -99,7 +99,7 @@ async fn seal_current_anew(store: &Store, keys: &Keys) -> Result<usize> {
 
 pub fn decode(value: Option<Bytes>) -> Result<Stored> {
     let Some(value) = value else { return Ok(Stored::default()) };
-    let unclear = |error| Error::Refused(format!("the settings cannot be understood: {error}"));
+    let unclear = |error| Error::Refused(format!("the settings cannot be parsed: {error}"));
     serde_json::from_slice(&value).map_err(unclear)
 }
 

@@ -1,8 +1,8 @@
-//! Somebody who asks by an access key, with everything that has a say about what he may do.
+//! Resolves an access key to its identity and all policies that apply to it.
 //!
-//! A user has its own policies and those of its groups; while one of these is switched off it may do nothing. A further
-//! key of a user, or of root, has what its parent has, and may have a policy that has to allow things as well. The parent
-//! may be a guest.
+//! A user has its own policies and those of its groups; while the user or one of its groups is
+//! disabled, it may do nothing. A service account has its parent's permissions, optionally
+//! restricted by its own policy. The parent may be root, a local user or a federated user.
 
 use std::rc::Rc;
 
@@ -32,7 +32,7 @@ pub struct Subject {
     pub facts: Facts,
 }
 
-/// Whom access keys belong to.
+/// The identity that access keys belong to.
 pub struct Owner {
     /// A user's, a guest's or root's.
     pub(super) name: String,
@@ -41,14 +41,15 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// As which it asks by its own secret.
+    /// The subject for requests signed with the owner's own secret.
     pub(super) fn by(self, secret: Secret) -> Subject {
         let Self { name, rights, guest } = self;
         let facts = guest.as_ref().map(|guest| guest.facts()).unwrap_or_default();
         Subject { name, secret, rights, bounds: None, expires_ms: None, guest, facts }
     }
 
-    /// As which it asks by an access key or by temporary credentials, which policies tell from its own secret.
+    /// The subject for requests signed with a service account or temporary credentials. Policies
+    /// can distinguish these from the owner's own secret.
     pub(super) fn by_further(
         self,
         secret: Secret,
@@ -62,7 +63,7 @@ impl Owner {
     }
 }
 
-/// What somebody may do by itself. Policies of buckets may add to it.
+/// An identity's own permissions. Bucket policies may add to them.
 #[derive(Debug, Clone)]
 pub enum Rights {
     /// Root's: everything.
@@ -71,7 +72,7 @@ pub enum Rights {
 }
 
 impl Identities {
-    /// `None` is nobody, or somebody who is switched off.
+    /// Resolves an access key; `None` if it is unknown or disabled.
     pub async fn look_up(&self, access_key: &str) -> Result<Option<Subject>> {
         if let Some(site) = self.look_up_site(access_key).await? {
             return Ok(Some(site));
@@ -120,7 +121,7 @@ impl Identities {
         Owner { name: self.root().to_owned(), rights: Rights::All, guest: None }
     }
 
-    /// The user of that name, for a key that was made then. Never root.
+    /// The parent user of a key created at `made_ms`. Never root.
     pub async fn parent(&self, name: &str, made_ms: u64) -> Result<Option<Owner>> {
         let rights = if self.is_root(name) {
             return Ok(None);
@@ -149,7 +150,7 @@ impl Identities {
         self.policies_named(names).await
     }
 
-    /// Those that there are.
+    /// Loads the named policies and skips those that do not exist.
     pub(super) async fn policies_named(&self, mut names: Vec<String>) -> Result<Vec<Rc<Policy>>> {
         names.sort_unstable();
         names.dedup();
@@ -176,7 +177,8 @@ impl Identities {
     }
 }
 
-/// A policy that cannot be understood allows nothing, and what it denies is not known: nobody goes by the others.
+/// Parses a stored policy. An invalid one is an error and is not skipped: it may contain denials,
+/// so the other policies cannot be used alone.
 pub(super) fn parse(of: &str, document: &str) -> Result<Policy> {
     Policy::parse(document.as_bytes(), Home::User)
         .map_err(|reason| Error::Unclear { what: format!("the policy {of}"), reason })

@@ -40,7 +40,7 @@ pub struct Temporary {
     pub has_groups_in_token: bool,
 }
 
-/// What a token says. Names and meanings are those of MinIO's tokens, which clients look into.
+/// The claims of a session token. Names and meanings match MinIO's, because clients inspect them.
 #[derive(Serialize, Deserialize)]
 struct Claims {
     #[serde(rename = "accessKey")]
@@ -62,7 +62,7 @@ struct Claims {
     mark: Option<String>,
 }
 
-/// Whom temporary credentials are made for.
+/// The identity that temporary credentials are issued to.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder<'a> {
     /// A user of the store, or root.
@@ -80,7 +80,7 @@ impl Holder<'_> {
 }
 
 impl Identities {
-    /// They may do what their holder may and the policy allows too.
+    /// Issues credentials with the holder's permissions, restricted by the session policy.
     pub async fn make_temporary(
         &self,
         holder: Holder<'_>,
@@ -138,7 +138,7 @@ impl Identities {
         }
     }
 
-    /// `None` where the token is not good, or not any more.
+    /// Resolves a session token; `None` if it is invalid, expired or revoked.
     pub(super) async fn look_up_temporary(
         &self,
         access_key: &str,
@@ -166,18 +166,19 @@ impl Identities {
             None => None,
             Some(policy) => {
                 let unclear = |reason: &str| Error::Unclear {
-                    what: "the policy of a session".to_owned(),
+                    what: "the session policy".to_owned(),
                     reason: reason.to_owned(),
                 };
-                let text = BASE64.decode(policy).map_err(|_| unclear("it is no base64"))?;
-                let text = String::from_utf8(text).map_err(|_| unclear("it is no text"))?;
+                let text = BASE64.decode(policy).map_err(|_| unclear("it is not valid base64"))?;
+                let text = String::from_utf8(text).map_err(|_| unclear("it is not valid UTF-8"))?;
                 Some(Rc::new(parse("of a session", &text)?))
             }
         };
         Ok(Some(owner.by_further(secret, bounds, Some(claims.exp.saturating_mul(1000)))))
     }
 
-    /// The user, or root, if what was made for it then, with that mark, is still good.
+    /// The user or root, if credentials issued at that time and with that fingerprint are still
+    /// valid.
     pub async fn holder(
         &self,
         name: &str,
@@ -193,7 +194,7 @@ impl Identities {
         }
     }
 
-    /// Ends what was made for a user so far.
+    /// Revokes all temporary credentials issued to a user so far.
     pub async fn revoke_temporary(
         &self,
         user: &str,
@@ -246,7 +247,7 @@ fn pack(guest: &Guest) -> String {
 fn unpack(packed: &str) -> Result<Guest> {
     let packed = BASE64.decode(packed).unwrap_or_default();
     serde_json::from_reader(DeflateDecoder::new(&packed[..])).map_err(|error| Error::Unclear {
-        what: "who a session is of".to_owned(),
+        what: "the identity in the session token".to_owned(),
         reason: error.to_string(),
     })
 }

@@ -1,4 +1,4 @@
-//! Over simulated drives, as two cores see them.
+//! Tests of the IAM store with two cores and simulated drives.
 
 use std::cell::Cell;
 use std::convert::Infallible;

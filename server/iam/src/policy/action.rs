@@ -1,5 +1,5 @@
-//! Actions of S3, of administration and of keys, and what each of them acts on. A policy may name all of
-//! them, those too that nothing here asks for yet: they are part of policies that people have.
+//! The S3, admin and KMS actions and their resource types. Policies may also name actions that this
+//! server never checks, because existing policies contain them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,7 +8,7 @@ use super::document::Home;
 use super::key::Facts;
 use super::pattern::{Pattern, Syntax};
 
-/// What an action acts on.
+/// The type of resource that an action applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     /// S3, of no bucket.
@@ -269,7 +269,7 @@ impl fmt::Display for Action {
 }
 
 impl Action {
-    /// What S3 calls the same where it is about versions. MinIO asks for this one in its place.
+    /// S3's corresponding action for object versions. MinIO checks the unversioned action instead.
     pub(super) fn of_versions(self) -> Option<Self> {
         Some(match self {
             Self::DeleteObject => Self::DeleteObjectVersion,
@@ -296,7 +296,7 @@ const OF_AWS_KMS: &str = "CancelKeyDeletion ConnectCustomKeyStore CreateAlias Cr
     ScheduleKeyDeletion Sign TagResource UntagResource UpdateAlias UpdateCustomKeyStore \
     UpdateKeyDescription UpdatePrimaryRegion Verify VerifyMac";
 
-/// Those that a policy can speak of.
+/// The actions that this kind of policy may name.
 pub(super) fn all(home: Home<'_>) -> impl Iterator<Item = Action> {
     let is_possible = move |action: &Action| home.is_identity() || action.scope().is_of_s3();
     Action::ALL.iter().copied().filter(is_possible)
@@ -326,7 +326,7 @@ pub(super) fn named(pattern: &str, home: Home<'_>) -> Result<BTreeSet<Action>, S
     };
     if actions.is_empty() {
         let of = if home.is_identity() { "S3, admin, kms or sts" } else { "S3" };
-        return Err(format!("the action {pattern:?} is no action of {of}"));
+        return Err(format!("the action {pattern:?} is not a known {of} action"));
     }
     Ok(actions)
 }

@@ -1,5 +1,4 @@
-//! Policies that are there from the start, by MinIO's names for them. One that is put by such a name takes
-//! its place.
+//! The built-in policies, with MinIO's names. A stored policy of the same name overrides one.
 
 /// Name and document of each, by name.
 pub const BUILTIN: [(&str, &str); 5] = [
@@ -25,7 +24,7 @@ pub const BUILTIN: [(&str, &str); 5] = [
     ),
 ];
 
-/// Of everything.
+/// A policy that denies everything.
 pub const DENIAL: &str =
     r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny","Action":["*"],"Resource":["*"]}]}"#;
 

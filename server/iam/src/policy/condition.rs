@@ -1,9 +1,8 @@
-//! Conditions: an operator, a key, and the values that the key is compared with.
+//! Policy conditions: an operator, a key, and the values that the key is compared with.
 //!
-//! What could not be compared is refused when the policy is read, so that an evaluation meets nothing
-//! that it does not understand. The rules for keys that are absent or have several values are S3's: an
-//! absent key fails an operator and satisfies a negated one, whatever `IfExists` and the two forms for
-//! sets say otherwise.
+//! Invalid comparisons are rejected at parse time, so evaluation cannot fail. Absent and
+//! multi-valued keys follow S3's rules: an absent key fails an operator and satisfies a negated
+//! one, unless `IfExists`, `ForAllValues` or `ForAnyValue` specifies otherwise.
 
 use std::net::IpAddr;
 
@@ -26,7 +25,7 @@ pub(super) struct Condition {
     test: Test,
 }
 
-/// How the several values of a key count.
+/// The quantifier over the values of a multi-valued key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Set {
     Single,
@@ -71,7 +70,7 @@ impl Comparison {
     }
 }
 
-/// Addresses that begin with the same bits.
+/// An IP network in CIDR form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Network {
     address: IpAddr,
@@ -163,7 +162,7 @@ impl Condition {
             );
         }
         if !family.suits(&key) {
-            return Err(format!("the operator {operator} does not suit the key {name}").into());
+            return Err(format!("the operator {operator} is not valid for the key {name}").into());
         }
         let values = match values {
             Json::List(values) => &values[..],
@@ -173,7 +172,7 @@ impl Condition {
             return Err(format!("{operator} of {name} has no values").into());
         }
         let values = values.iter().map(text_of).collect::<Option<Vec<String>>>();
-        let mut values = values.ok_or_else(|| format!("a value of {name} is no text"))?;
+        let mut values = values.ok_or_else(|| format!("a value of {name} is not a string"))?;
         // Clients send a source with a slash before it or without, and policies name it either way.
         if key == Key::Named(Name::CopySource) {
             for value in values.iter_mut().filter(|value| value.starts_with('/')) {
@@ -189,7 +188,7 @@ impl Condition {
         Ok(Self { key, set, negated, if_exists, test })
     }
 
-    /// In the policy of an identity.
+    /// Applies MinIO's semantics, which identity policies use.
     pub(super) fn read_as_by_minio(self) -> Self {
         let is_type = self.key == Key::Named(Name::PrincipalType);
         if is_type { Self { key: Key::TypeOfCredentials, ..self } } else { self }
@@ -226,7 +225,7 @@ impl Condition {
         variable || matches!(self.key, Key::ExistingObjectTag(_))
     }
 
-    /// Whether this holds a statement to callers or addresses that are written down.
+    /// Whether the condition restricts a statement to fixed callers or addresses.
     pub(super) fn narrows(&self) -> bool {
         if self.negated || self.if_exists || self.set == Set::ForAll {
             return false;
@@ -295,20 +294,20 @@ impl Test {
             Family::Text { wildcards, folded: true } => Self::FoldedText(patterns(wildcards)?),
             Family::Arn => {
                 let arns = patterns(true)?.iter().map(Pattern::arn_fields).collect::<Option<_>>();
-                Self::Arn(arns.ok_or("a value is no ARN")?)
+                Self::Arn(arns.ok_or("a value is not an ARN")?)
             }
             Family::Number(comparison) => {
-                Self::Number(comparison, all(values, number).ok_or("a value is no whole number")?)
+                Self::Number(comparison, all(values, number).ok_or("a value is not an integer")?)
             }
             Family::Date(comparison) => {
-                Self::Date(comparison, all(values, seconds).ok_or("a value is no date")?)
+                Self::Date(comparison, all(values, seconds).ok_or("a value is not a date")?)
             }
             Family::Flag => Self::Flag(all(values, flag).ok_or("a value is not true or false")?),
             Family::Bytes => Self::Bytes(
                 all(values, |value| BASE64.decode(value).ok()).ok_or("a value is not base64")?,
             ),
             Family::Address => Self::Address(
-                all(values, Network::parse).ok_or("a value is no address and no network")?,
+                all(values, Network::parse).ok_or("a value is not an IP address or network")?,
             ),
             Family::Absent => {
                 Self::Absent(all(values, flag).ok_or("a value is not true or false")?)

@@ -15,8 +15,8 @@ pub fn check_cost(document: &Json) -> Result<(), String> {
     match searched_characters(document) {
         Some(0..=SEARCHED_CHARACTERS_MAX) => Ok(()),
         Some(count) => Err(format!(
-            "its patterns have {count} characters in parts that stand between two * and contain a ?; \
-             {SEARCHED_CHARACTERS_MAX} are allowed"
+            "its patterns have {count} characters in parts that lie between two * and contain a \
+             ?; {SEARCHED_CHARACTERS_MAX} are allowed"
         )),
         None => Err("a pattern has both a ? and a variable between two *".to_owned()),
     }

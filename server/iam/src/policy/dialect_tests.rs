@@ -1,5 +1,5 @@
-//! Tests of where MinIO and S3 read the same words differently: policies of identities go by the one, those of buckets
-//! and of a file's users by the other.
+//! Tests of the cases that MinIO and S3 interpret differently. Identity policies follow MinIO;
+//! bucket policies and those in the users file follow S3.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
-//! From the text of a policy to its statements. Everything that is not understood is an error with
-//! its reason; what passes can be evaluated without meeting anything unknown.
+//! Parses a policy document into statements. Anything unrecognised is an error with a reason, so
+//! evaluation never meets an unknown element.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ pub enum Effect {
     Deny,
 }
 
-/// Whose policy a document is.
+/// What a policy is attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Home<'a> {
     /// This bucket's: it names principals, and resources in the bucket.
@@ -96,12 +96,12 @@ pub(super) fn read(document: &Json, home: Home<'_>) -> Result<Vec<Statement>, Fl
     };
     let (id, _) = one_of(["Id", "ID"].map(|name| (name, get(members, name))))?.unzip();
     if let Some(id) = id.filter(|id| !matches!(id, Json::Text(_))) {
-        return Err(Flaw::from("the Id must be a text").at(id));
+        return Err(Flaw::from("the Id must be a string").at(id));
     }
     let listed = match get(members, "Statement") {
         Some(Json::List(list)) => &list[..],
         Some(one @ Json::Object(_)) => std::slice::from_ref(one),
-        _ => return Err(Flaw::new("Missing required field Statement", "it lacks its Statement")),
+        _ => return Err(Flaw::new("Missing required field Statement", "it has no Statement")),
     };
     // Of an identity it is one that allows nothing.
     if listed.is_empty() && home != Home::User {
@@ -152,7 +152,7 @@ impl Statement {
         let name = match get(members, "Sid") {
             None => None,
             Some(Json::Text(name)) => Some(name.as_str()).filter(|name| !name.is_empty()),
-            Some(other) => return Err(Flaw::from("its Sid must be a text").at(other)),
+            Some(other) => return Err(Flaw::from("its Sid must be a string").at(other)),
         };
         let effect = match get(members, "Effect") {
             Some(Json::Text(effect)) if effect == "Allow" => Effect::Allow,
@@ -172,13 +172,13 @@ impl Statement {
         };
         let principals = match (home, either("Principal", "NotPrincipal")?) {
             (Home::User, Some((named, false))) if is_anybody(named) => None,
-            (Home::Bucket(_), None) => return Err("it lacks its Principal".into()),
+            (Home::Bucket(_), None) => return Err("it has no Principal".into()),
             (Home::User | Home::Declared, Some((named, _))) => {
-                return Err(Flaw::from("a user's policy names no principals").at(named));
+                return Err(Flaw::from("a user's policy must not name principals").at(named));
             }
             (_, named) => named,
         };
-        let (listed, not_actions) = either("Action", "NotAction")?.ok_or("it lacks its Action")?;
+        let (listed, not_actions) = either("Action", "NotAction")?.ok_or("it has no Action")?;
         let of_action = Flaw::of("Policy has invalid action");
         let patterns = texts(listed, "Action").map_err(|why| of_action(why).at(listed))?;
         let named = patterns.iter().zip(listed.items()).map(|(pattern, item)| {
@@ -196,7 +196,7 @@ impl Statement {
         let (given, not_resources) = match either("Resource", "NotResource")? {
             Some(given) => given,
             None if named.iter().flatten().any(needs_resource) => {
-                return Err("it lacks its Resource".into());
+                return Err("it has no Resource".into());
             }
             None => (&everything, false),
         };
@@ -296,7 +296,7 @@ fn resource(text: &str, home: Home<'_>, variables: bool) -> Result<Pattern, Stri
     if let Home::Bucket(bucket) = home {
         let named = pattern.before_slash();
         if named.has_variable() || !named.matches(bucket, &Facts::default()) {
-            return Err(invalid("a bucket's policy speaks of that bucket and what is in it"));
+            return Err(invalid("a bucket policy may refer only to that bucket and its objects"));
         }
     }
     Ok(pattern)
@@ -314,7 +314,8 @@ fn is_of_aws_kms(text: &str) -> bool {
 fn master_key(text: &str, name: &str, variables: bool) -> Result<Pattern, String> {
     if name.is_empty() || name.contains(['/', '\\', '.']) {
         return Err(format!(
-            "the resource {text:?} is not valid: names of keys have no slash, backslash or dot"
+            "the resource {text:?} is not valid: KMS key names must not contain a slash, \
+             backslash or dot"
         ));
     }
     Pattern::parse(name, Syntax { wildcards: true, variables })
@@ -398,7 +399,7 @@ fn unsaid_set(operator: &str, key: &str, home: Home<'_>) -> &'static str {
     }
 }
 
-/// A text, or a list of one or more.
+/// Reads a string or a non-empty list of strings.
 pub(super) fn texts<'a>(value: &'a Json, what: &str) -> Result<Vec<&'a str>, String> {
     let text = |item: &'a Json| match item {
         Json::Text(text) => Some(text.as_str()),
@@ -407,7 +408,7 @@ pub(super) fn texts<'a>(value: &'a Json, what: &str) -> Result<Vec<&'a str>, Str
     let texts = value.items().iter().map(text).collect::<Option<Vec<_>>>();
     texts
         .filter(|texts| !texts.is_empty())
-        .ok_or_else(|| format!("{what} must be a text or a list of texts"))
+        .ok_or_else(|| format!("{what} must be a string or a list of strings"))
 }
 
 type Members = [(String, Json)];

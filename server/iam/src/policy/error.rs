@@ -1,4 +1,4 @@
-//! Why a document is no policy, and where.
+//! Policy validation errors and their position in the document.
 
 use basalt_wire::text_encoding;
 
@@ -18,22 +18,23 @@ impl Flaw {
         Self { summary: Some(summary.into()), reason: reason.into(), spot: None }
     }
 
-    /// Gives reasons this summary.
+    /// Returns a function that builds errors with this summary.
     pub fn of(summary: &str) -> impl Fn(String) -> Self + Copy {
         move |reason| Self::new(summary, reason)
     }
 
-    /// It lies in this value, unless a part of that was named before.
+    /// Locates the error at this value, unless it already has a more precise position.
     pub fn at(self, value: &Json) -> Self {
         Self { spot: self.spot.or(Some(value.spot())), ..self }
     }
 
-    /// Begins the reason with what it is about.
+    /// Prefixes the reason with the part of the document that it concerns.
     pub fn within(self, part: &str) -> Self {
         Self { reason: format!("{part}: {}", self.reason), ..self }
     }
 
-    /// Ends the reason with its line, where `document` was `saved` on several.
+    /// Appends the line number to the reason if `saved`, the source of `document`, has several
+    /// lines.
     pub fn with_line(mut self, document: &Json, saved: &[u8]) -> Self {
         let text = text_encoding::narrow(saved).unwrap_or_default();
         let spot = self.spot.take().filter(|_| text.trim_ascii_end().contains(&b'\n'));

@@ -1,4 +1,4 @@
-//! Policies and patterns that nobody would write.
+//! Fuzz tests of policies and patterns.
 
 use basalt_wire::fuzz::{Chance, run};
 

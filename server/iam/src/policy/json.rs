@@ -1,5 +1,5 @@
-//! JSON as policies are written in it: read strictly. A name that occurs twice in an object is an
-//! error, because two readers of such a document may believe two different things.
+//! A strict JSON parser for policies. A duplicate name in an object is an error, because two
+//! parsers could interpret such a document differently.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,7 +19,7 @@ pub enum Json {
     Object(Vec<(String, Json)>),
 }
 
-/// Which value of a document is meant, for as long as that document stays where it is.
+/// Identifies a value in a document, as long as the document is not moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Spot(usize);
 
@@ -37,7 +37,7 @@ impl Json {
         Self::parse(text_encoding::decode(bytes).map_err(|error| error.to_string())?.as_bytes())
     }
 
-    /// Those of a list. Any other value stands for a list of itself.
+    /// The items of a list. Any other value counts as a list of one.
     pub fn items(&self) -> &[Self] {
         match self {
             Self::List(list) => list,
@@ -103,11 +103,13 @@ fn slip(text: &[u8], error: &serde_json::Error) -> Option<&'static str> {
     let line = text.split(|byte| *byte == b'\n').nth(error.line().checked_sub(1)?)?;
     let rest = line.get(error.column().checked_sub(1)?..).filter(|_| error.is_syntax())?;
     match rest.utf8_chunks().next()?.valid().chars().next()? {
-        '/' | '#' => Some("a comment, and JSON has none"),
+        '/' | '#' => Some("a comment, which JSON does not allow"),
         '\'' | '“' | '”' | '„' | '‘' | '’' => {
-            Some("other quotes than the straight double ones")
+            Some("quotes other than straight double quotes")
         }
-        '\u{a0}' | '\u{200b}' | '\u{feff}' => Some("an invisible character that is no plain blank"),
+        '\u{a0}' | '\u{200b}' | '\u{feff}' => {
+            Some("an invisible character that is not a plain space")
+        }
         _ => None,
     }
 }
@@ -204,7 +206,7 @@ mod tests {
     fn slips_are_told_with_their_line() {
         for (text, told) in [
             ("[1,\r\n 2 // two\n]", "line 2 has a comment"),
-            ("\u{feff}{\n“a”: 1}", "line 2 has other quotes"),
+            ("\u{feff}{\n“a”: 1}", "line 2 has quotes other than"),
             ("{\"a\":\u{a0}1}", "line 1 has an invisible character"),
             ("[1,\n]", "trailing comma at line 2"),
         ] {

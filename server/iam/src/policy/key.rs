@@ -1,6 +1,5 @@
-//! Condition keys: which there are, of what kind their values are, and the values that one request
-//! gives them. A [`Facts`] is filled by whoever knows the request; nothing in here reads a header, so
-//! no header can pass itself off as a key.
+//! Condition keys, their value types, and their values for one request. The caller fills in
+//! [`Facts`]. This module reads no headers, so a header cannot pose as a condition key.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,7 +7,7 @@ use std::net::IpAddr;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// What kind of value a key has, which says which operators may ask about it.
+/// A key's value type, which determines the operators that apply to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Text,
@@ -32,7 +31,7 @@ pub enum Key {
 
 macro_rules! names {
     ($($name:ident = $text:literal $kind:ident,)*) => {
-        /// The keys that are spelled out.
+        /// The condition keys that have a fixed name.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Name { $($name,)* }
 
@@ -124,7 +123,7 @@ const EXISTING_TAG: &str = "s3:ExistingObjectTag/";
 const REQUEST_TAG: &str = "s3:RequestObjectTag/";
 
 impl Key {
-    /// Names of keys are compared without case; what stands behind a slash is a tag's own key.
+    /// Parses a key name case-insensitively. The part after a slash is a tag key.
     pub fn parse(text: &str) -> Option<Self> {
         let tag_of = |prefix: &str| {
             let (head, tag) = text.split_at_checked(prefix.len())?;
@@ -140,7 +139,7 @@ impl Key {
         Name::ALL.iter().find(same).map(|name| Self::Named(*name))
     }
 
-    /// Whether it is written exactly so.
+    /// Whether `text` is the key's exact spelling.
     pub fn is_written(&self, text: &str) -> bool {
         matches!(self, Self::Named(name) if name.text() == text)
     }
@@ -155,7 +154,7 @@ impl Key {
     }
 }
 
-/// What a request gives a key.
+/// The value of a condition key in a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fact {
     Text(String),
@@ -168,14 +167,15 @@ pub enum Fact {
     Address(IpAddr),
 }
 
-/// What is known about a request. A key that is not in it is absent.
+/// The condition values of a request. A key without an entry is absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
     facts: BTreeMap<Key, Fact>,
 }
 
 impl Facts {
-    /// Panics where the fact is not of the key's kind: an evaluation that would begin so must not.
+    /// Sets a key's value. Panics if the type is wrong, because evaluation must not proceed with
+    /// it.
     pub fn set(&mut self, key: Key, fact: Fact) {
         let fits = match &fact {
             Fact::Text(_) => matches!(key.kind(), Kind::Text | Kind::Arn),
@@ -193,7 +193,7 @@ impl Facts {
         self.set(Key::Named(name), Fact::Text(text.into()));
     }
 
-    /// Takes all that others say.
+    /// Adds all values of `others`.
     pub fn extend(&mut self, others: &Self) {
         self.facts.extend(others.facts.iter().map(|(key, fact)| (key.clone(), fact.clone())));
     }
@@ -206,7 +206,7 @@ impl Facts {
         self.facts.get(key)
     }
 
-    /// What a variable of that name stands for; several texts stand for nothing.
+    /// The value of the policy variable for this key; `None` for a multi-valued key.
     pub fn text_of(&self, key: &Key) -> Option<String> {
         Some(match self.get(key)? {
             Fact::Text(text) => text.clone(),

@@ -1,5 +1,5 @@
-//! How policies of identities are told: with a list wherever one may stand, since whoever reads them there
-//! looks for lists only.
+//! Normalises identity policies for responses. Every element that may be a list becomes one,
+//! because admin clients expect only lists.
 
 use super::json::Json;
 use super::principal::is_anybody;
@@ -7,7 +7,7 @@ use super::principal::is_anybody;
 /// Elements of a statement that are lists.
 const LISTS: [&str; 4] = ["Action", "NotAction", "Resource", "NotResource"];
 
-/// The same policy, with its lists, and without a Principal that says nothing.
+/// The equivalent policy with lists throughout and without a redundant Principal.
 pub fn written(document: Json) -> Json {
     with_members(document, |name, value| match name {
         "Statement" => {
@@ -18,7 +18,7 @@ pub fn written(document: Json) -> Json {
     })
 }
 
-/// One policy that says what all of these say together.
+/// Merges policies into one equivalent policy.
 pub fn combined(documents: impl IntoIterator<Item = Json>) -> Json {
     let mut all = Vec::new();
     for document in documents {

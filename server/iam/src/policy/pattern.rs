@@ -1,11 +1,11 @@
-//! Texts with wildcards and variables, as they stand in resources and in the values of conditions.
+//! Patterns with wildcards and variables, as used in resources and condition values.
 //!
-//! What a variable stands for is taken literally: a star in a user's name is a star. Matching takes
+//! A variable's value is matched literally: `*` in a user name is not a wildcard. Matching takes
 //! linear time, with the one exception that [`super::cost`] bounds.
 
 use super::key::{Facts, Key, Kind};
 
-/// A text of a policy, read.
+/// A parsed pattern.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Pattern {
     pieces: Vec<Piece>,
@@ -24,7 +24,7 @@ enum Piece {
     },
 }
 
-/// What has a meaning of its own in a text.
+/// Which special syntax is enabled in a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Syntax {
     pub(super) wildcards: bool,
@@ -56,7 +56,7 @@ impl Pattern {
         Ok(Self { pieces })
     }
 
-    /// The one text that this matches, if there is one.
+    /// Whether the pattern matches exactly one string.
     pub(super) fn is_fixed(&self) -> bool {
         self.pieces.iter().all(|piece| matches!(piece, Piece::Character(_)))
     }
@@ -77,7 +77,7 @@ impl Pattern {
         self.pieces.iter().any(may)
     }
 
-    /// What stands before the first slash that is written in it.
+    /// The part of the pattern before its first literal slash.
     pub(super) fn before_slash(&self) -> Self {
         let is_slash = |piece: &Piece| *piece == Piece::Character('/');
         let end = self.pieces.iter().position(is_slash).unwrap_or(self.pieces.len());

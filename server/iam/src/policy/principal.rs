@@ -1,12 +1,12 @@
-//! Whom a statement speaks of.
+//! Parses and matches the principals of a policy statement.
 
 use super::document::{Effect, texts};
 use super::json::Json;
 
-/// The account of everything here, as it may be written in ARNs.
+/// The account ID of the deployment in ARNs.
 pub const ACCOUNT: &str = "000000000000";
 
-/// Who asks, where it is not root.
+/// A caller other than root.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
     Anonymous,
@@ -23,11 +23,12 @@ impl Caller {
     }
 }
 
-/// What [`is_user_name`] takes, for messages.
+/// Describes the names that [`is_user_name`] accepts, for messages.
 pub const USER_NAMES: &str = "3 to 128 bytes of letters, digits, characters beyond ASCII and any of + = . @ _ - : ! # % & ' ( ) ^ | ~";
 
-/// Names that users can have, compared byte for byte. No slash, which would put one's home folder into another's; no comma
-/// or blank, which end a credential; nothing that is a wildcard or a variable in a policy.
+/// Whether `name` is a valid user name. Names are compared byte for byte. They exclude slashes,
+/// which would nest one home folder in another; commas and spaces, which end a credential; and the
+/// wildcard and variable characters of policies.
 pub fn is_user_name(name: &str) -> bool {
     let fits = |one: char| match one.is_ascii() {
         true => one.is_ascii_alphanumeric() || "+=.@_-:!#%&'()^|~".contains(one),
@@ -53,15 +54,15 @@ enum Who {
 impl Principals {
     pub(super) fn parse(value: &Json, negated: bool, effect: Effect) -> Result<Self, String> {
         if negated && effect == Effect::Allow {
-            return Err("NotPrincipal is possible with the effect Deny only".to_owned());
+            return Err("NotPrincipal is allowed only with the effect Deny".to_owned());
         }
         let listed = match value {
             Json::Text(text) if text == "*" => vec![text.as_str()],
             Json::Object(members) => match &members[..] {
                 [(name, listed)] if name == "AWS" => texts(listed, "Principal")?,
-                _ => return Err("a Principal is \"*\" or {\"AWS\": …}".to_owned()),
+                _ => return Err("a Principal must be \"*\" or {\"AWS\": …}".to_owned()),
             },
-            _ => return Err("a Principal is \"*\" or {\"AWS\": …}".to_owned()),
+            _ => return Err("a Principal must be \"*\" or {\"AWS\": …}".to_owned()),
         };
         let mut users = Vec::new();
         let mut anybody = false;
@@ -73,7 +74,8 @@ impl Principals {
                 Named::Elsewhere if effect == Effect::Allow => {}
                 Named::Elsewhere => {
                     return Err(format!(
-                        "the principal {text:?} is nobody here: nothing is denied"
+                        "the principal {text:?} cannot match any user of this server, so nothing \
+                         would be denied"
                     ));
                 }
             }
@@ -91,7 +93,7 @@ impl Principals {
         named != self.negated
     }
 
-    /// Whether these include those whom nobody knows.
+    /// Whether the principals include anonymous callers.
     pub(super) fn are_public(&self) -> bool {
         self.include(&Caller::Anonymous)
     }
@@ -140,8 +142,9 @@ fn is_account(text: &str) -> bool {
     text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Whether a Principal is empty or everybody, and so says nothing in the policy of an identity. MinIO passes over the
-/// others too; here they are refused, since the policy would hold for more people than it names.
+/// Whether a Principal is empty or `*`, and so has no effect in an identity policy. MinIO ignores
+/// other principals there too. This server rejects them, because the policy would apply to more
+/// users than it names.
 pub(super) fn is_anybody(principal: &Json) -> bool {
     match principal {
         Json::Text(name) => name.is_empty() || name == "*",

@@ -1,4 +1,4 @@
-//! Whole policies.
+//! Tests of parsing and evaluating complete policies.
 
 use super::*;
 
@@ -256,7 +256,7 @@ fn what_is_not_understood_is_refused_with_the_reason() {
         (with(resource, r#""Resource": "arn:aws:s3:::bucket""#), "does not apply"),
         (with(resource, r#""NotResource": "arn:aws:s3:::other/*""#), "other"),
         (with(resource, r#""Id": "x""#), "unknown element"),
-        (with(resource, r#""Sid": "x""#), "lacks its Resource"),
+        (with(resource, r#""Sid": "x""#), "has no Resource"),
         (with(resource, &format!("{resource}, \"Sid\": 1")), "Sid"),
         (with(resource, &condition("[]")), "object"),
         (with(resource, &condition(r#"{"Bool": []}"#)), "Bool"),

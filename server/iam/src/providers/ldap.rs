@@ -1,9 +1,11 @@
-//! A directory that is spoken to by LDAP: its settings, and who signs in by a name and a password that it knows.
+//! LDAP settings and sign-in with a name and password.
 //!
-//! An account of its own looks people up; their password is tried as theirs, and their groups are looked up by that
-//! account again. Who is not there is told no more than who has the wrong password, after the same time.
+//! The lookup account finds the user, a bind as that user verifies the password, and the lookup
+//! account then finds the groups. An unknown user gets the same error as a wrong password, after
+//! the same time.
 //!
-//! Directories find a name however it is spelled, and policies do not: somebody is called as the directory writes it.
+//! Directories match names loosely and policies match them exactly, so a user's name is always
+//! spelled as the directory spells it.
 
 mod dn;
 mod filter;
@@ -56,14 +58,14 @@ pub struct Directory {
     groups: Option<Area>,
 }
 
-/// What is searched.
+/// The bases and filter of a search.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Area {
     bases: Vec<String>,
     filter: Filter,
 }
 
-/// What somebody is in a directory.
+/// The kind of a directory entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Entry {
     User,
@@ -71,7 +73,7 @@ pub enum Entry {
 }
 
 impl Directory {
-    /// `None` where it is not switched on.
+    /// Reads the LDAP settings; `None` if LDAP is not enabled.
     pub fn decide(environment: &Environment) -> Result<Option<Self>, Refusal> {
         let section = Section::of(SUBSYSTEM, "").expect("it is there");
         let wrong = |cause: String, remedy: &str| misconfigured(SUBSYSTEM, cause, remedy);
@@ -81,30 +83,33 @@ impl Directory {
         };
         let switch = |key: &str, usual| match get(key) {
             None => Ok(usual),
-            Some(text) => is_on(&text).map_err(|cause| wrong(cause, "write on or off")),
+            Some(text) => is_on(&text).map_err(|cause| wrong(cause, "use on or off")),
         };
         let Some(address) = get("server_addr") else { return Ok(None) };
         if !switch("enable", true)? {
             return Ok(None);
         }
         let (host, port) = host_and_port(&address).ok_or_else(|| {
-            wrong(format!("the server_addr {address} is none"), "write host:port, as ldap.corp:636")
+            wrong(
+                format!("the server_addr {address} is not a valid address"),
+                "use host:port, such as ldap.corp:636",
+            )
         })?;
         let area = |bases: &str, filter: &str| {
             let (Some(listed), Some(text)) = (get(bases), get(filter)) else { return Ok(None) };
             let listed = listed.split(';').map(str::trim).filter(|base| !base.is_empty());
             let bases: Vec<String> = listed.map(str::to_owned).collect();
             if let Some(base) = bases.iter().find(|base| Dn::parse(base).is_none()) {
-                let remedy = "write distinguished names, separated by semicolons";
-                return Err(wrong(format!("{base:?} is no distinguished name"), remedy));
+                let remedy = "use distinguished names, separated by semicolons";
+                return Err(wrong(format!("{base:?} is not a distinguished name"), remedy));
             }
-            let remedy = "write a filter as (uid=%s)";
+            let remedy = "use a filter such as (uid=%s)";
             let filter = Filter::parse(&text).map_err(|cause| wrong(cause, remedy))?;
             Ok(Some(Area { bases, filter }))
         };
         let people = area("user_dn_search_base_dn", "user_dn_search_filter")?;
         let people = people.filter(|people| people.filter.names_user()).ok_or_else(|| {
-            let cause = "nothing says where people are, and by which name".to_owned();
+            let cause = "the user search is not fully configured".to_owned();
             wrong(cause, "set user_dn_search_base_dn, and a user_dn_search_filter with %s in it")
         })?;
         let groups = area("group_search_base_dn", "group_search_filter")?;
@@ -163,7 +168,7 @@ fn host_and_port(address: &str) -> Option<(String, u16)> {
 
 type Turns = BTreeMap<(IpAddr, String), Rc<Mutex<()>>>;
 
-/// Asks directories on one core.
+/// The LDAP client of one core.
 pub struct Client {
     runtime: RuntimeHandle,
     dialer: Dialer,
@@ -177,7 +182,7 @@ impl Client {
         Self { runtime, dialer, trying: RefCell::default() }
     }
 
-    /// Who signs in by this name and password, from there.
+    /// Authenticates a user by name and password, for a client at the given address.
     pub async fn guest(
         &self,
         directory: &Directory,
@@ -201,17 +206,17 @@ impl Client {
         trying.retain(|_, turn| Rc::strong_count(turn) > 1);
         match trying.len() < TRYING_MAX {
             true => Ok(Rc::clone(trying.entry(who).or_default())),
-            false => Err(Error::Unanswered("too many people sign in by LDAP at once".to_owned())),
+            false => Err(Error::Unanswered("too many concurrent LDAP sign-ins".to_owned())),
         }
     }
 
-    /// Who would sign in by this name. It does not: for administrators, who answer for it.
+    /// Looks up a user by login name without authenticating it. For admin calls only.
     pub async fn known(&self, directory: &Directory, name: &str) -> Result<Option<Guest>, Error> {
         self.in_time(self.look_up(directory, name, None)).await
     }
 
-    /// The name by which a directory knows an entry, given by its own name or, of a user, by the one that it signs in
-    /// by; `None` where there is none in the part of the directory that counts.
+    /// The directory's spelling of an entry's DN, given a DN or a user's login name; `None` if the
+    /// search bases contain no such entry.
     pub async fn find(
         &self,
         directory: &Directory,
@@ -236,14 +241,15 @@ impl Client {
         Ok(self.in_time(look).await?.map(|found| found.to_string()))
     }
 
-    /// Whether it takes the account that looks people up.
+    /// Whether the directory accepts the lookup account.
     pub async fn reaches(&self, directory: &Directory) -> bool {
         let Ok(conversation) = self.in_time(self.connect(directory)).await else { return false };
         conversation.end().await;
         true
     }
 
-    /// Whether it answers, and has all the places that are searched: else it would deny knowing anybody.
+    /// Whether the directory is reachable and has all search bases. Otherwise existing users would
+    /// appear to be removed.
     pub async fn is_whole(&self, directory: &Directory) -> bool {
         let look = async {
             let (mut conversation, mut is_whole) = (self.connect(directory).await?, true);
@@ -263,7 +269,7 @@ impl Client {
         let unanswered = |reason: String| Error::Unanswered(format!("LDAP: {reason}"));
         match select(pin!(work), pin!(self.runtime.sleep(PATIENCE))).await {
             Either::Left((outcome, _)) => outcome.map_err(|error| unanswered(error.to_string())),
-            Either::Right(_) => Err(unanswered("no answer in time".to_owned())),
+            Either::Right(_) => Err(unanswered("timed out".to_owned())),
         }
     }
 

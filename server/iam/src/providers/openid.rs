@@ -1,4 +1,4 @@
-//! Providers of OpenID Connect: their settings, and who comes with a token of theirs.
+//! OpenID Connect provider settings and sign-in with a provider's token.
 
 mod code_flow;
 mod issuer;
@@ -46,7 +46,7 @@ pub struct Provider {
     pub client: Client,
 }
 
-/// What decides about the policies of whoever comes from a provider.
+/// How a provider's users get their policies.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Grants {
     /// The claim of this name.
@@ -55,7 +55,7 @@ pub enum Grants {
     Role { arn: String, policies: Vec<String> },
 }
 
-/// What is asked for by somebody who shows a token.
+/// The credentials that a client presents for a sign-in.
 #[derive(Clone, Copy, Debug)]
 pub struct Shown<'a> {
     pub token: &'a str,
@@ -74,7 +74,8 @@ impl From<Doubt> for Error {
     }
 }
 
-/// All that are switched on. At most one of them has no role: nobody could say which is meant.
+/// The enabled providers. At most one may lack a role, because a request could not select among
+/// several.
 pub(super) fn providers(environment: &Environment) -> Result<Vec<Provider>, Refusal> {
     let subsystem = subsystem(SUBSYSTEM).expect("it is there");
     let mut providers = Vec::new();
@@ -84,32 +85,36 @@ pub(super) fn providers(environment: &Environment) -> Result<Vec<Provider>, Refu
     let mut clients = BTreeSet::new();
     for provider in &providers {
         if !clients.insert(&provider.client_id) {
-            let cause = format!("the client_id {} stands in two of them", provider.client_id);
-            return Err(misconfigured(SUBSYSTEM, cause, "give each a client of its own"));
+            let cause = format!("two providers use the client_id {}", provider.client_id);
+            return Err(misconfigured(SUBSYSTEM, cause, "give each provider its own client_id"));
         }
     }
     let by_claim = providers.iter().filter(|one| matches!(one.grants, Grants::Claim(_)));
     if by_claim.count() > 1 {
-        let cause = "two providers have no role_policy, and nothing says which of them is asked";
+        let cause = "two providers have no role_policy, so a request cannot select between them";
         return Err(misconfigured(SUBSYSTEM, cause, "give all but one of them a role_policy"));
     }
     Ok(providers)
 }
 
 impl Provider {
-    /// `None` where it is not switched on.
+    /// Reads the LDAP settings; `None` if LDAP is not enabled.
     fn decide(environment: &Environment, name: &str) -> Result<Option<Self>, Refusal> {
         let section = Section::of(SUBSYSTEM, name);
         let Some(section) = section else {
-            let remedy = "name it by letters, digits, dots, dashes and underscores";
-            return Err(misconfigured(SUBSYSTEM, format!("{name:?} is no name of one"), remedy));
+            let remedy = "use only letters, digits, dots, dashes and underscores";
+            return Err(misconfigured(
+                SUBSYSTEM,
+                format!("{name:?} is not a valid provider name"),
+                remedy,
+            ));
         };
         let wrong = |cause: String, remedy| misconfigured(&section.name(), cause, remedy);
         let get = |key: &str| {
             let setting = section.subsystem.setting(key).expect("it is there");
             environment.get(&section.variable(setting)).map(|variable| variable.value.to_owned())
         };
-        let switch = |text: &str| is_on(text).map_err(|cause| wrong(cause, "write on or off"));
+        let switch = |text: &str| is_on(text).map_err(|cause| wrong(cause, "use on or off"));
         let (config_url, client_id) = (get("config_url"), get("client_id"));
         let is_enabled = match get("enable") {
             Some(text) => switch(&text)?,
@@ -123,15 +128,15 @@ impl Provider {
         let parsed = config_url.parse::<Uri>().ok();
         let is_url = |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https"));
         let config_url = parsed.filter(is_url).ok_or_else(|| {
-            let remedy = "write https://…/.well-known/openid-configuration";
-            wrong(format!("the config_url {} is no URL", masked(&config_url)), remedy)
+            let remedy = "use the form https://…/.well-known/openid-configuration";
+            wrong(format!("the config_url {} is not a valid URL", masked(&config_url)), remedy)
         })?;
         let client_id = client_id.ok_or_else(|| missing("client_id"))?;
         let claim = get("claim_name");
         let grants = match get("role_policy") {
             Some(_) if claim.as_deref().is_some_and(|claim| claim != "policy") => {
                 let cause = "it has both a role_policy and a claim_name".to_owned();
-                return Err(wrong(cause, "policies come from one of them: reset the other"));
+                return Err(wrong(cause, "keep one of them and reset the other"));
             }
             Some(policies) => {
                 let region = environment.first_of(&["SITE_REGION", "REGION", "REGION_NAME"]);
@@ -165,7 +170,8 @@ impl Provider {
         }
     }
 
-    /// Tells it from others that may have its name later: sessions are good with this one alone.
+    /// Distinguishes this provider from a later one of the same name. Sessions are valid only with
+    /// the provider that issued them.
     pub fn fingerprint(&self) -> String {
         let text = format!("openid\n{}\n{}", self.config_url, self.client_id);
         BASE64.encode(&Sha256::digest(text)[..16])
@@ -182,7 +188,7 @@ fn listed(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|name| !name.is_empty())
 }
 
-/// Lets people in on one core.
+/// Verifies OpenID sign-ins on one core.
 pub struct Verifier {
     issuers: Issuers,
 }
@@ -192,7 +198,7 @@ impl Verifier {
         Self { issuers: Issuers::new(runtime, runner) }
     }
 
-    /// Who shows a token of this provider's, and until when that is good, in milliseconds since 1970.
+    /// Verifies a token and returns its user and its expiry time in Unix milliseconds.
     pub async fn guest(
         &self,
         provider: &Provider,
@@ -240,7 +246,7 @@ impl Verifier {
 /// Adds what the token does not say. It has to be of the same person: an access token may be somebody else's.
 fn add(claims: &mut Claims, more: Claims, subject: &str) -> Result<(), Error> {
     if more.get("sub").and_then(Value::as_str) != Some(subject) {
-        let text = "the WebIdentityAccessToken is not of whoever the WebIdentityToken is of";
+        let text = "the WebIdentityAccessToken and the WebIdentityToken belong to different users";
         return Err(Error::Refused(text.to_owned()));
     }
     for (name, value) in more {

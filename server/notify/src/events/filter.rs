@@ -1,6 +1,6 @@
-//! Of which keys events are wanted.
+//! Filters events by key prefix and suffix.
 
-/// As with MinIO, a star in either stands for any text.
+/// A key prefix and suffix. As in MinIO, `*` in either matches any text.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Filter {
     pub prefix: Option<String>,

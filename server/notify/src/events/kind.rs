@@ -1,6 +1,6 @@
-//! Kinds of events, by MinIO's names.
+//! Event types and their MinIO names.
 
-/// Nodes tell each other their numbers: a new one comes last.
+/// An event type. The discriminants are sent between nodes, so add new variants at the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     Put,
@@ -67,12 +67,13 @@ impl Kind {
     }
 }
 
-/// Some kinds, a bit each.
+/// A bit set of event types.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Kinds(pub(super) u64);
 
 impl Kinds {
-    /// These and what a name stands for: one kind, or with `:*` a family. `None` where it is no name.
+    /// Adds the named event type, or a family if the name ends in `:*`. `None` if the name is
+    /// unknown.
     pub fn with(self, name: &str) -> Option<Self> {
         let is_meant = |one: &str| match name.strip_suffix(":*") {
             Some(family) => one.rsplit_once(':').is_some_and(|(its, _)| its == family),

@@ -1,5 +1,6 @@
-//! The latest events of one core, for those who listen on any node. They ask again and again; a core keeps only what
-//! somebody has lately asked for, so a busy bucket costs the listeners of another nothing.
+//! Buffers one core's recent events for listeners, which poll from any node. A core keeps only
+//! events that a listener has recently requested, so a busy bucket does not affect the listeners of
+//! another.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::ring_buffer::Ring;
 const PATIENCE: Duration = Duration::from_secs(30);
 const BYTES_MAX: usize = 4 << 20;
 
-/// What one listener wants.
+/// One listener's event filter.
 pub struct Interest {
     pub kinds: Kinds,
     /// `None`: all.
@@ -27,12 +28,13 @@ pub struct Interest {
 }
 
 impl Interest {
-    /// What nodes are asked for, which may be more.
+    /// The filter sent to nodes, which may match more events.
     pub fn awaited(&self) -> Awaited {
         Awaited { kinds: self.kinds.0, bucket: self.bucket.as_deref().map(fingerprint) }
     }
 
-    /// What it wants of what nodes have told, each line with its bucket, in the order of their clocks.
+    /// The matching lines from the nodes' replies, each with its bucket, ordered by the nodes'
+    /// clocks.
     pub fn lines<'a>(&self, told: &'a [Told]) -> Vec<(&'a str, &'a str)> {
         let lines = told.iter().flat_map(|told| told.lines.split_inclusive('\n'));
         let mut lines: Vec<_> = lines.filter_map(|line| Some((self.wanted(line)?, line))).collect();
@@ -48,7 +50,7 @@ impl Interest {
     }
 }
 
-/// As much of a line as decides who gets it.
+/// The fields of an event line that filters examine.
 #[derive(Deserialize)]
 struct Line<'a> {
     #[serde(rename = "Records", borrow)]
@@ -106,7 +108,7 @@ impl Default for Listeners {
 }
 
 impl Listeners {
-    /// All that a request looks at while there are none.
+    /// Whether any listener exists. Without listeners this check is a request's only cost.
     pub fn are_there(&self) -> bool {
         !self.awaited.borrow().is_empty()
     }
@@ -125,7 +127,7 @@ impl Listeners {
         self.recent.borrow_mut().push(now.0, kept.line.len(), kept);
     }
 
-    /// The events of a span of time, its end included. More will be wanted, for a while.
+    /// Returns the events in `(after, until]` and keeps collecting such events for a while.
     pub fn tell(&self, awaited: Awaited, after: Moment, until: Moment) -> Vec<(Moment, String)> {
         let mut all = self.awaited.borrow_mut();
         all.retain(|(other, end)| *other != awaited && until <= *end);

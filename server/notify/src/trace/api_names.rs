@@ -1,6 +1,7 @@
-//! What calls of administration are called in traces and audits: as by MinIO, since rules that operators have go by that.
+//! The names of admin calls in traces and audit entries. They match MinIO's, because operators'
+//! rules depend on them.
 //!
-//! Invariant: a call that is known has no bucket, key or other argument in its name.
+//! Invariant: the name of a known call contains no bucket, key or other argument.
 
 use basalt_wire::admin::paths;
 
@@ -53,7 +54,7 @@ const NAMES: [(&str, &str, &str); 43] = [
 ];
 const ABBREVIATIONS: [&str; 3] = ["iam", "kms", "kv"];
 
-/// `None` where the path is none of administration.
+/// The API name of a call; `None` if the path is not an admin path.
 pub fn name_of_call(method: &str, path: &str) -> Option<String> {
     let folder = if path.starts_with(paths::PREFIX_OF_MASTER_KEYS) { "kms/" } else { "" };
     let operation = format!("{folder}{}", paths::operation(path)?);

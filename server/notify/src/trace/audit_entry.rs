@@ -1,4 +1,4 @@
-//! A trace as audits have it: a document of MinIO's form, version 1.
+//! Formats a trace as an audit entry in MinIO's format, version 1.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{Headers, Trace};
 
 impl Trace {
-    /// On one line.
+    /// The audit entry as one line of JSON.
     pub fn entry(&self, deployment: DeploymentId) -> Bytes {
         let header = |name: &str| {
             let found = self.headers.iter().find(|(there, _)| there == name);

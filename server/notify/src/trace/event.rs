@@ -1,4 +1,4 @@
-//! A trace as `mc admin trace` reads it.
+//! Formats a trace for `mc admin trace`.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const OF_S3: u32 = 4;
 const INTERNAL: u32 = 8;
 
 impl Trace {
-    /// On a line of its own.
+    /// The trace event as one line of JSON.
     pub(super) fn event(&self, node: &str) -> String {
         let nanos = |duration: std::time::Duration| {
             u64::try_from(duration.as_nanos()).expect("no request takes for centuries")

@@ -1,5 +1,5 @@
-//! What no trace shows: whatever could sign, open or prove something. It is told by what it is called, so that what
-//! clients of later days send is hidden too. Object keys are shown as they are, whatever they look like.
+//! Redacts credentials, signatures and encryption keys from traces. They are recognised by words in
+//! their names, so that those of future clients are hidden too. Object keys are never redacted.
 
 use basalt_wire::percent::decode;
 use http::HeaderMap;
@@ -33,7 +33,8 @@ fn speaks_of_secrets(text: &str) -> bool {
     WORDS.iter().any(|word| text.contains(word))
 }
 
-/// Names are written as HTTP/1.1 has them since ever, which clients look for: `Content-Type`.
+/// The redacted headers. Names have the traditional HTTP/1.1 capitalisation that clients expect,
+/// such as `Content-Type`.
 pub fn headers(headers: &HeaderMap) -> Headers {
     let shown = headers.iter().map(|(name, value)| {
         let value = String::from_utf8_lossy(value.as_bytes());
@@ -71,7 +72,7 @@ fn authorization(value: &str) -> String {
     format!("{scheme} {}, {HIDDEN}", open.join(", "))
 }
 
-/// Parameters as they were written, but for the values of those that are secret.
+/// The query string with its secret values redacted.
 pub fn query(raw: &str) -> String {
     let pairs = raw.split('&').map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));

@@ -1,4 +1,4 @@
-//! Who is told of the requests that a core has answered.
+//! Delivers the traces of one core to subscribers and to the audit log.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -26,10 +26,10 @@ pub struct Onlookers {
     node: String,
 }
 
-/// Keeps account of every request.
+/// Writes the audit entry of each request.
 pub type Audit = Rc<dyn Fn(&Trace)>;
 
-/// A request, as it is told, and what decides about who wants to see it.
+/// A formatted trace with the fields that subscribers filter on.
 struct Seen {
     is_of_s3: bool,
     has_failed: bool,
@@ -61,13 +61,13 @@ impl Onlookers {
         self.are_there.get()
     }
 
-    /// From now on requests are accounted for, or not. As with MinIO, those of monitoring never are.
+    /// Enables or disables audit logging. As in MinIO, monitoring requests are never audited.
     pub fn audit(&self, audit: Option<Audit>) {
         self.are_there.set(self.are_there.get() || audit.is_some());
         self.audit.replace(audit);
     }
 
-    /// A request has ended, just now.
+    /// Records a request that has just ended.
     pub fn see(&self, now: Moment, trace: &Trace) {
         let audit = self.audit.borrow().clone();
         if let Some(audit) = &audit
@@ -90,7 +90,8 @@ impl Onlookers {
         self.recent.borrow_mut().push(now.0, seen.event.len(), seen);
     }
 
-    /// The requests that have ended in a span of time, its end included. More will be wanted, for a while.
+    /// Returns the requests that ended in `(after, until]` and keeps collecting such traces for a
+    /// while.
     pub fn tell(&self, wanted: &Wanted, after: Moment, until: Moment) -> Vec<(Moment, String)> {
         self.wanted_until.set(until.plus(PATIENCE));
         self.are_there.set(true);

@@ -1,5 +1,5 @@
-//! One target's documents of one core, from whoever leaves them to the answer of the endpoint: first packed, into a
-//! file where the target has a directory, then sent.
+//! Delivers one core's queue to one webhook target. Entries are batched, written to a file if the
+//! target has a queue directory, and then sent.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -55,7 +55,7 @@ struct Way {
     bytes: Cell<usize>,
 }
 
-/// Documents that are sent before others are looked at.
+/// A batch of entries that is delivered before the next one is started.
 enum Pack {
     Held(Vec<Bytes>),
     Kept(Kept),
@@ -104,7 +104,7 @@ impl Courier {
         Self { way, documents }
     }
 
-    /// Whether what waits can go to where that target says.
+    /// Whether the existing queue can be used with this new target configuration.
     pub(super) fn can_turn_to(&self, target: &Target) -> bool {
         self.way.target.borrow().directory == target.directory
     }
@@ -201,11 +201,13 @@ impl Way {
     ) -> Option<T> {
         match self.runtime.aside(work).await.and_then(|done| done) {
             Ok(done) => {
-                self.directory.ends("documents are kept there again");
+                self.directory.ends("the directory is writable again");
                 Some(done)
             }
             Err(error) => {
-                self.directory.begins(&format!("documents wait in memory: {error}"));
+                self.directory.begins(&format!(
+                    "cannot use the directory, so entries are queued in memory: {error}"
+                ));
                 None
             }
         }
@@ -277,19 +279,20 @@ impl Way {
             self.count(|sent| sent.sending -= 1);
             let (trouble, asked_pause) = match answered {
                 Ok(answer) if answer.status.is_success() => {
-                    self.endpoint.ends("documents are delivered again");
+                    self.endpoint.ends("delivery has resumed");
                     self.count(|sent| sent.delivered += count);
                     break true;
                 }
                 Ok(answer) => (
-                    format!("it answers {}", answer.status),
+                    format!("the endpoint returned {}", answer.status),
                     retry_after(&answer, self.runtime.wall()),
                 ),
                 Err(unanswered) => (unanswered.reason, None),
             };
             self.count(|sent| sent.failures += count);
             let place = self.target.borrow().place();
-            self.endpoint.begins(&format!("documents do not reach {place}, and wait: {trouble}"));
+            self.endpoint
+                .begins(&format!("cannot deliver to {place}, so entries stay queued: {trouble}"));
             let is_given_up = self.target.borrow().attempts.is_some_and(|most| attempt >= most);
             if is_given_up || self.is_dismissed.get() {
                 break is_given_up;

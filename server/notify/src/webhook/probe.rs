@@ -1,4 +1,4 @@
-//! Whether a target can be used just now, found out without sending it anything.
+//! Checks that a webhook target is usable without sending it an entry.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub async fn reach(
 ) -> Result<(), String> {
     match select(transport.probe(endpoint), pin!(runtime.sleep(patience))).await {
         Either::Left((outcome, _)) => outcome.map_err(|fault| fault.reason),
-        Either::Right(_) => Err("no answer in time".to_owned()),
+        Either::Right(_) => Err("timed out".to_owned()),
     }
 }
 
@@ -31,13 +31,14 @@ impl Webhooks {
         let Target { name, endpoint, patience, .. } = target;
         reach(&self.runtime, &*self.transport, endpoint, *patience).await.map_err(|cause| {
             let origin = target.origin();
-            format!("{name} does not reach {origin}: {cause}; start what listens there first")
+            format!("{name} cannot reach {origin}: {cause}; start the webhook receiver first")
         })?;
         let Some(directory) = &target.directory else { return Ok(()) };
         let unusable = |cause: &str| {
             let shown = directory.display();
             format!(
-                "{name} cannot use queue_dir={shown}: {cause}; name a directory that the server may write to"
+                "{name} cannot use queue_dir={shown}: {cause}; choose a directory that the server \
+                 can write to"
             )
         };
         if !directory.is_absolute() {

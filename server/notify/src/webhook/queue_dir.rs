@@ -1,5 +1,6 @@
-//! Documents in files, until they are delivered: a file for all that came while the one before was written. Every call
-//! waits for the file system, so none is made on a core.
+//! The on-disk queue of a webhook target. Each file holds the entries that arrived while the
+//! previous file was being written. All functions block on the file system, so they must not run on
+//! a core thread.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -39,7 +40,7 @@ pub(super) fn try_out(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Durable when it returns.
+/// Writes a queue file, which is durable on return.
 pub(super) fn keep(folder: &Path, core: u16, number: u64, documents: &[Bytes]) -> io::Result<Kept> {
     fs::create_dir_all(folder)?;
     let documents_count = documents.len();
@@ -59,7 +60,8 @@ pub(super) fn keep(folder: &Path, core: u16, number: u64, documents: &[Bytes]) -
     Ok(Kept { number, documents: documents_count, bytes: lines.len() - documents_count, path })
 }
 
-/// What an earlier process left, as far as it is this core's, the oldest first. Then there may have been other cores.
+/// This core's share of the files left by an earlier process, oldest first. That process may have
+/// had a different number of cores.
 pub(super) fn left(folder: &Path, part: &Part) -> io::Result<Vec<Kept>> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,

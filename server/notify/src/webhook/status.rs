@@ -1,4 +1,5 @@
-//! Trouble that lasts is told once in the log, though every core finds it out for itself.
+//! Tracks failing webhook targets, so that a lasting failure is logged once per node although each
+//! core detects it separately.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -11,12 +12,12 @@ fn told() -> MutexGuard<'static, BTreeSet<String>> {
     TOLD.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether this node knows of no trouble with the target of this name.
+/// Whether this node knows of no current failure of the named target.
 pub fn is_online(target: &str) -> bool {
     !told().contains(target)
 }
 
-/// Of one thing, as one core sees it.
+/// The failure state of one endpoint or queue directory, on one core.
 pub(super) struct Trouble {
     of: String,
     is_there: Cell<bool>,

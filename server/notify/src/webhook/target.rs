@@ -1,4 +1,4 @@
-//! Where documents go, by MinIO's settings.
+//! Reads webhook targets from MinIO's settings.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub struct Target {
     pub patience: Duration,
 }
 
-/// Those of a subsystem that are switched on.
+/// The enabled targets of a subsystem.
 pub fn targets(name: &str, environment: &Environment) -> Result<Vec<Target>, Refusal> {
     let subsystem = subsystem(name).expect("it is there");
     let mut targets = Vec::new();
@@ -51,7 +51,8 @@ pub fn targets(name: &str, environment: &Environment) -> Result<Vec<Target>, Ref
                 named(name, &target, &environment.over(std::iter::empty()))
         {
             tracing::warn!(
-                "{name}:{target} is off, as one of its variables is wrong: {cause}; {remedy}"
+                "{name}:{target} is disabled because one of its variables is not valid: {cause}; \
+                 {remedy}"
             );
             continue;
         }
@@ -64,15 +65,15 @@ fn named(name: &str, target: &str, environment: &Environment) -> Result<Option<T
     let section = Section::of(name, target).ok_or_else(|| {
         Refusal::usage(
             format!("{name} cannot have the target {target:?}"),
-            "that is no name",
-            "name it by letters, digits, dots, dashes and underscores",
+            "the name is not valid",
+            "use only letters, digits, dots, dashes and underscores",
         )
     })?;
     Target::decide(&section, environment)
 }
 
 impl Target {
-    /// What is set in a section; `None` where that is nothing, or it is off.
+    /// Reads the target of a section; `None` if it is unconfigured or disabled.
     pub fn decide(
         section: &Section<'_>,
         environment: &Environment,
@@ -89,13 +90,17 @@ impl Target {
             |key: &str, usual: usize| match get(key) {
                 None => Ok(usual),
                 Some(variable) => variable.value.trim().parse().map_err(|_| {
-                    refuse(&variable, "it is no number", "write how many as digits: 100")
+                    refuse(&variable, "it is not a number", "use digits, such as 100")
                 }),
             };
         let duration = |key: &str, usual: Duration| match get(key) {
             None => Ok(usual),
             Some(variable) => parse_duration(variable.value).ok_or_else(|| {
-                refuse(&variable, "it is no duration of a second or more", "write it as 5s")
+                refuse(
+                    &variable,
+                    "it is not a duration of at least one second",
+                    "use a duration such as 5s",
+                )
             }),
         };
         let token = get("auth_token");
@@ -104,7 +109,7 @@ impl Target {
         {
             return Err(Refusal::usage(
                 format!("{} cannot be used", token.name),
-                "it has characters that no header can have",
+                "it contains characters that are not allowed in an HTTP header",
                 "write it as the endpoint expects it: Bearer …",
             ));
         }
@@ -131,12 +136,12 @@ impl Target {
         }))
     }
 
-    /// Bytes that may wait, on all cores together.
+    /// The queue limit in bytes, for all cores together.
     pub(super) fn queue_bytes(&self) -> usize {
         self.queue.saturating_mul(QUEUE_BYTES_EACH).max(QUEUE_BYTES_MIN)
     }
 
-    /// Without what it may say beside the address: that can be a secret.
+    /// The endpoint URL without the parts that may hold secrets.
     pub fn place(&self) -> String {
         redacted(&self.endpoint)
     }
@@ -155,14 +160,14 @@ fn address(variable: &Variable<'_>) -> Result<Uri, Refusal> {
     });
     address.ok_or_else(|| {
         let variable = &Variable { name: variable.name.clone(), value: &masked(variable.value) };
-        refuse(variable, "it is no address", "write it whole: https://logs.example.com/audit")
+        refuse(
+            variable,
+            "it is not a valid URL",
+            "use a full URL, such as https://logs.example.com/audit",
+        )
     })
 }
 
 fn refuse(variable: &Variable<'_>, cause: &str, remedy: &str) -> Refusal {
-    Refusal::usage(
-        format!("{}={} cannot be understood", variable.name, variable.value),
-        cause,
-        remedy,
-    )
+    Refusal::usage(format!("{}={} is not valid", variable.name, variable.value), cause, remedy)
 }

@@ -1,4 +1,4 @@
-//! Couriers in a simulation, with endpoints that the tests are.
+//! Simulation tests of webhook delivery against mock endpoints.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

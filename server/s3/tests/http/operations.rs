@@ -524,7 +524,7 @@ fn lost_drives_are_told_as_what_they_are() {
     world.lose(2);
     let put = world.ask("PUT", "/bucket/key", &[], &data);
     refused(&put, 503, "ServiceUnavailable");
-    assert!(put.element("Message").starts_with("Set 0 cannot"), "{put:?}");
+    assert!(put.element("Message").starts_with("Erasure set 1 cannot"), "{put:?}");
     refused(&world.ask("GET", "/bucket/key", &[], b""), 503, "ServiceUnavailable");
     assert_eq!(world.ask("HEAD", "/bucket/key", &[], b"").status, 503);
 }

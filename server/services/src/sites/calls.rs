@@ -1,4 +1,4 @@
-//! Calls about the replication of sites: those of operators, and those that sites make of each other.
+//! Defines the site replication calls: those of operators and those between sites.
 
 use basalt_iam::admin_caller::Asking;
 use basalt_iam::identity::{Address, Kept, Site};
@@ -38,7 +38,7 @@ impl Call {
         CALLS.iter().find(|line| (line.0, line.1) == (method, path)).map(|line| line.2)
     }
 
-    /// Method, path and what comes with it.
+    /// The call's method, path and body format.
     pub fn line(self) -> (&'static str, &'static str, Form) {
         let line = CALLS.iter().find(|line| line.2 == self).expect("every call has its line");
         (line.0, line.1, line.3)
@@ -56,7 +56,7 @@ impl Call {
     }
 }
 
-/// Of the site that asks. No policy makes anybody one.
+/// The ID of the calling site. No policy can make a user count as a site.
 pub fn ticket<'a>(asking: &Asking<'a>) -> Result<&'a str, Refusal> {
     let ticket = asking.user.strip_prefix(Site::FOLDER);
     ticket.filter(|_| asking.guest.is_none() && !asking.is_root).ok_or(Reason::AccessDenied.into())
@@ -88,7 +88,8 @@ pub fn parse_named(document: &[u8]) -> Result<Vec<Named>, Refusal> {
                 && !told.endpoints.contains('@')
         };
         let url = told.endpoints.parse().ok().filter(is_plain).filter(|_| !told.name.is_empty());
-        let why = "a site has a name, and the address http://HOST[:PORT] or https://HOST[:PORT]";
+        let why = "each site needs a name and an address of the form http://HOST[:PORT] or \
+         https://HOST[:PORT]";
         let url = url.ok_or(Refusal::because(Reason::SitesRefused, why))?;
         let address = Address {
             name: told.name,

@@ -1,6 +1,7 @@
-//! Which deployments may become sites of each other, and what each is told for that.
+//! Decides which deployments may form a site group, and builds the invitation for each.
 //!
-//! Invariants: no site is left out of those that it has already. Each pair of sites has a secret of its own.
+//! Invariants: a join must include all existing peers of each site. Each pair of sites has its own
+//! secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// A bucket has no more targets than the others and one.
 const SITES_MAX: usize = 16;
 
-/// What a deployment says of itself before it is joined.
+/// The state that a deployment reports before it joins.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Introduction {
     pub deployment: String,
@@ -22,7 +23,7 @@ pub struct Introduction {
     pub others: BTreeMap<String, Address>,
 }
 
-/// What makes a deployment one of the sites.
+/// The data that a deployment needs to join the site group.
 #[derive(Serialize, Deserialize)]
 pub struct Invitation {
     pub membership: Membership,
@@ -30,8 +31,8 @@ pub struct Invitation {
     pub others: Vec<(String, Address, String)>,
 }
 
-/// One for each, in their order; or why they cannot be joined. `asked` is the deployment that the operator speaks to.
-/// Names are made of what `draw` gives, which need not be secret.
+/// One invitation per deployment, in order, or why they cannot be joined. `asked` is the deployment
+/// that received the operator's request. Names are generated from `draw`, which need not be secret.
 pub fn invitations(
     all: &[(Address, Introduction)],
     asked: &str,
@@ -39,7 +40,7 @@ pub fn invitations(
     draw: impl Fn() -> u64,
 ) -> Result<Vec<Invitation>, String> {
     if !(2..=SITES_MAX).contains(&all.len()) {
-        return Err(format!("name 2 to {SITES_MAX} sites"));
+        return Err(format!("specify 2 to {SITES_MAX} sites"));
     }
     for (at, (one, _)) in all.iter().enumerate() {
         for (other, _) in &all[..at] {
@@ -52,7 +53,7 @@ pub fn invitations(
     }
     let is_named = |deployment: &str| all.iter().any(|(one, _)| one.deployment == deployment);
     if !is_named(asked) {
-        return Err("the deployment that is asked has to be among the sites".to_owned());
+        return Err("the deployment that receives this request must be among the sites".to_owned());
     }
     let members = || all.iter().filter_map(|(_, told)| told.membership.as_ref());
     let removed: BTreeSet<String> = members().flat_map(|one| one.removed.clone()).collect();
@@ -61,12 +62,13 @@ pub fn invitations(
         let Some(membership) = &told.membership else { continue };
         if Some(&membership.league) != league.as_ref() || removed.contains(&membership.ticket) {
             return Err(format!(
-                "{name} has other sites, or was removed while it was away; remove it there first, by `mc admin replicate rm {name} {name} --force`"
+                "{name} has other sites, or was removed while it was offline; first run \
+                 `mc admin replicate rm {name} {name} --force`"
             ));
         }
         let mut others = told.others.iter().filter(|(ticket, _)| !removed.contains(*ticket));
         if let Some((_, left_out)) = others.find(|(_, other)| !is_named(&other.deployment)) {
-            return Err(format!("{name} replicates with {}; name that too", left_out.name));
+            return Err(format!("{name} replicates with {}; include that site too", left_out.name));
         }
     }
     let filled: Vec<_> = all.iter().filter(|(_, told)| told.has_buckets).collect();
@@ -126,6 +128,6 @@ mod tests {
             invitations(&all, "0", 0, || 7).map(|invitations| invitations.len())
         };
         assert_eq!(join(16), Ok(16));
-        assert_eq!(join(17), Err("name 2 to 16 sites".to_owned()));
+        assert_eq!(join(17), Err("specify 2 to 16 sites".to_owned()));
     }
 }

@@ -1,8 +1,10 @@
-//! What sites agree on about one item (a user, a group, a policy, an access key, a bucket), and how two accounts of it
-//! become one. Nothing here waits. `docs/operating/sites.md` says the rule in words.
+//! The replicated state of one site metadata item (a user, group, policy, access key or bucket),
+//! and the rule that merges two copies of it. The code is synchronous. `docs/operating/sites.md`
+//! describes the rule.
 //!
-//! Invariants: [`State::merged`] gives the same in whatever order, and however often, accounts arrive. Only a site that
-//! had an item, and has it no more, says that it is removed: to know nothing of it says nothing.
+//! Invariants: [`State::merged`] gives the same result regardless of the order and repetition of
+//! updates. Only a site that had an item and no longer has it reports a removal; never having seen
+//! an item is not a removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,7 @@ use sha2::{Digest, Sha256};
 pub const POLICY: &str = "policy";
 pub const SECRET: &str = "secret";
 
-/// In the order in which they are taken: what others refer to comes first.
+/// Item kinds in the order in which they are applied: dependencies come first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -31,13 +33,14 @@ pub struct Item {
 }
 
 impl Item {
-    /// The part of the ledger that it stands in.
+    /// The page of the site metadata that holds this item.
     pub fn page(&self) -> u8 {
         Sha256::digest(&self.name)[0]
     }
 }
 
-/// One of the things that had a name one after the other. The greater one counts, with all of its fields.
+/// One generation of the items that successively had a name. The greater generation wins, with all
+/// its fields.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Life {
     /// 0 for what a newcomer has brought along.
@@ -49,7 +52,7 @@ pub struct Life {
     pub is_over: bool,
 }
 
-/// When a change was noticed; by lot among those of one moment.
+/// The time at which a change was detected, with a random tie-breaker.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Stamp(pub u64, pub u32);
 
@@ -61,7 +64,7 @@ struct Field {
     value: String,
 }
 
-/// By the names of fields; none is empty. A secret may be among them.
+/// Non-empty values by field name. They may include a secret.
 pub type Values = BTreeMap<String, String>;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +74,7 @@ pub struct State {
 }
 
 impl State {
-    /// `None` of what is removed.
+    /// The field values; `None` if the item is removed.
     pub fn values(&self) -> Option<Values> {
         let set = self.fields.iter().filter(|(_, field)| !field.value.is_empty());
         let values = set.map(|(name, field)| (name.clone(), field.value.clone()));
@@ -94,7 +97,7 @@ impl State {
         merged
     }
 
-    /// Differs where states do, and tells nothing of their values.
+    /// A hash that distinguishes states without revealing their values.
     pub fn fingerprint(&self, item: &Item) -> u64 {
         let fields = self.fields.iter().map(|(name, field)| (name, field.changes, field.stamp));
         fingerprint(&(item, self.life, fields.collect::<Vec<_>>()))
@@ -126,7 +129,7 @@ pub struct Found {
     pub values: Values,
 }
 
-/// What the ledger says of an item.
+/// The site metadata entry of an item.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub item: Item,
@@ -142,12 +145,13 @@ impl Entry {
         Self { item, state: None, mark: 0, expected: None }
     }
 
-    /// What is here if nobody has changed it since.
+    /// The expected local item, if it has not changed since this entry was written.
     pub fn found(&self) -> Option<Found> {
         Some(Found { mark: self.mark, values: self.state.as_ref()?.values()? })
     }
 
-    /// With what was done to the item here, by a site that is a newcomer since `joined_ms` or is none.
+    /// This entry updated with the local changes to the item. `joined_ms` is set if this site has
+    /// newly joined.
     pub fn noticing(&self, found: Option<&Found>, joined_ms: Option<u64>, stamp: Stamp) -> Self {
         let anew = |life| State { life, fields: BTreeMap::new() };
         let Some(found) = found else {
@@ -170,7 +174,7 @@ impl Entry {
     }
 }
 
-/// The sums of the fingerprints on each page of a ledger that has any.
+/// The sum of the fingerprints on each non-empty page of the site metadata.
 pub type Summary = BTreeMap<u8, u64>;
 
 #[cfg(test)]

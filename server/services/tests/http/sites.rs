@@ -266,7 +266,7 @@ fn deployments_that_cannot_be_sites_are_refused_and_none_is_changed() {
     assert!((0..3).all(|site| sites.names(site).is_empty()));
     sites.add(0, &[0, 1]).is_done();
     let told = sites.add(0, &[0, 2]);
-    assert!(told.document["Message"].to_string().contains("name that too"), "{told:?}");
+    assert!(told.document["Message"].to_string().contains("include that site too"), "{told:?}");
     for (method, path) in [("PUT", "add"), ("GET", "info"), ("GET", "status"), ("PUT", "remove")] {
         let call = (method, &*format!("site-replication/{path}"));
         sites.call_as(0, CAROL, call, b"").is(403, "AccessDenied");

@@ -15,7 +15,8 @@ use super::{Cause, Errand, Fault, Response, Route, Runner, Transport, Unanswered
 /// Attempts of a GET to an identity provider. A person is waiting, so the pauses are short.
 const PROVIDER_RETRIES: Retries = Retries::new(3, Duration::from_secs(5));
 
-/// Whom a client talks to, which decides what it may repeat and follow. Signed S3 requests are in `s3/remote.rs`.
+/// The kind of remote service, which determines the retry and redirect rules. Signed S3 requests
+/// have their own client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Service {
     /// Delivery is at least once, and the queue of the webhook retries. Only the status of a response matters.

@@ -1,6 +1,6 @@
-//! What calls of the admin API have in common: a query, and bodies of a few forms.
+//! Query parameters and body formats shared by the admin calls.
 
-/// What a body is.
+/// The format of a request or response body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
     Nothing,
@@ -12,7 +12,7 @@ pub enum Form {
     Archive,
 }
 
-/// What stands in the query of a call. Names may repeat.
+/// The query parameters of a call. Names may repeat.
 #[derive(Debug, Default)]
 pub struct Parameters(Vec<(String, String)>);
 
@@ -21,7 +21,7 @@ impl Parameters {
         Self(parameters.into_iter().collect())
     }
 
-    /// The value of one that should be there once; nothing where it is not.
+    /// The value of a single-valued parameter; empty if it is absent.
     pub fn one(&self, name: &str) -> &str {
         let found = self.0.iter().find(|(there, _)| there == name);
         found.map_or("", |(_, value)| value)

@@ -1,10 +1,10 @@
-//! Bodies of the admin API that hold secrets, sealed by the secret of whoever asks, as MinIO's clients seal
-//! them: a salt, how the key comes of it, a nonce, then fragments of 16 KiB.
+//! Encrypts and decrypts admin API bodies that hold secrets, with the caller's secret key. The
+//! format is that of MinIO's clients: a salt, an algorithm ID, a nonce, then fragments of 16 KiB.
 //!
-//! Each fragment is bound to its place and to whether it is the last, so what was changed, cut or put into
-//! another order is refused as a whole. Deriving a key takes tens of milliseconds and 64 MiB, on purpose:
-//! ask for it away from a core, and only for whom a signature vouches. One at a time derives a key in this
-//! process, so that many askers take no more memory than one.
+//! Each fragment is bound to its position and to whether it is the last, so a modified, truncated
+//! or reordered body is rejected as a whole. Key derivation deliberately takes tens of milliseconds
+//! and 64 MiB: run it off the core threads, and only for authenticated callers. The process derives
+//! one key at a time, which bounds its memory use.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -30,7 +30,7 @@ const LANES: u32 = 4;
 /// One of the keys that are large in memory.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// How the key is derived, and what seals with it. Numbers as they are sent.
+/// The key derivation function and cipher. The discriminants are the wire values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Suite {
     Argon2Aes = 0,
@@ -41,19 +41,22 @@ enum Suite {
 /// The body was not sealed by this secret, or is not whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the body is not sealed with the secret key that signed the request, or was changed on its way"
+    "the request body is not encrypted with the secret key that signed the request, or was \
+     modified in transit"
 )]
 pub struct Unreadable;
 
-/// Seals as every client can read it.
+/// Encrypts with the suite that all clients support.
 pub fn seal(secret: &str, plain: &[u8]) -> Vec<u8> {
     let (mut salt, mut nonce) = ([0; SALT_BYTES], [0; NONCE_BYTES]);
-    rand::fill(&mut salt).and_then(|()| rand::fill(&mut nonce)).expect("the kernel has chance");
+    rand::fill(&mut salt)
+        .and_then(|()| rand::fill(&mut nonce))
+        .expect("the kernel provides random numbers");
     seal_as(Suite::Argon2Aes, secret, (salt, nonce), plain)
 }
 
-/// As [`seal`], by the suite that takes the least time: for what never leaves this process, since salt and nonce
-/// are always the same.
+/// As [`seal`], with the fastest suite. Salt and nonce are fixed, so the result must never leave
+/// this process.
 pub fn seal_fast(secret: &str, plain: &[u8]) -> Vec<u8> {
     seal_as(Suite::Pbkdf2Aes, secret, ([7; SALT_BYTES], [7; NONCE_BYTES]), plain)
 }
@@ -82,7 +85,7 @@ fn seal_as(
     body
 }
 
-/// What was sealed. Takes no memory beside the body's own and that of the key.
+/// Decrypts a body in place. Only key derivation needs additional memory.
 pub fn unseal(secret: &str, mut body: Vec<u8>) -> Result<Vec<u8>, Unreadable> {
     let (head, _) = body.split_first_chunk::<HEAD_BYTES>().ok_or(Unreadable)?;
     let (salt, rest) = head.split_first_chunk::<SALT_BYTES>().expect("it is longer");

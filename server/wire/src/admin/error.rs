@@ -1,5 +1,5 @@
-//! Why an administrator does not get what it asked for, by the codes, statuses and texts of MinIO's admin API:
-//! set-up scripts decide by the status, Terraform's provider by code and text.
+//! Admin API errors, with MinIO's codes, statuses and texts. Set-up scripts match the status, and
+//! the Terraform provider matches code and text.
 
 use std::borrow::Cow;
 
@@ -30,7 +30,7 @@ reasons! {
     BodyTooLong = 400 "XMinioAdminConfigTooLarge" "The body of the request is too long.",
     BodyUnreadable = 400 "XMinioAdminConfigBadJSON" "JSON configuration provided is of incorrect format",
     DirectoryMissing = 501 "XMinioLDAPNotEnabled" "LDAP is not enabled. LDAP must be enabled to make LDAP requests.",
-    DirectoryUnanswered = 503 "ServiceUnavailable" "The directory does not answer as it should.",
+    DirectoryUnanswered = 503 "ServiceUnavailable" "The LDAP server is unreachable or returned an unexpected response.",
     GroupDisabled = 400 "XMinioAdminGroupDisabled" "The specified group is disabled.",
     GroupNotEmpty = 400 "XMinioAdminGroupNotEmpty" "The specified group is not empty - cannot remove it.",
     InvalidArgument = 400 "XMinioAdminInvalidArgument" "Invalid arguments specified.",
@@ -39,15 +39,15 @@ reasons! {
     MasterKeyExists = 500 "InternalError" "We encountered an internal error, please try again. (key with given key ID already exits)",
     MasterKeyMissing = 501 "NotImplemented" "Server side encryption specified but KMS is not configured",
     MasterKeyOnly = 500 "InternalError" "We encountered an internal error, please try again. (requested functionality is not supported)",
-    NameInvalid = 400 "XMinioInvalidResource" "Names of policies, users and groups have no control characters, commas or slashes, and no blanks at their ends.",
+    NameInvalid = 400 "XMinioInvalidResource" "Policy, user and group names must not contain control characters, commas or slashes, or begin or end with a space.",
     NoSuchAccessKey = 404 "XMinioAdminNoSuchAccessKey" "The specified access key does not exist.",
     NoSuchGroup = 404 "XMinioAdminNoSuchGroup" "The specified group does not exist.",
-    NoSuchPast = 404 "XMinioConfigNotFoundError" "There is no such change to go back to.",
+    NoSuchPast = 404 "XMinioConfigNotFoundError" "The configuration history has no such entry.",
     NoSuchPolicy = 404 "XMinioAdminNoSuchPolicy" "The canned policy does not exist.",
     NoSuchServiceAccount = 404 "XMinioInvalidIAMCredentials" "The specified service account is not found",
     NoSuchTarget = 400 "XMinioAdminNoSuchConfigTarget" "No such named configuration target exists",
     NoSuchUser = 404 "XMinioAdminNoSuchUser" "The specified user does not exist.",
-    NothingToReset = 404 "XMinioConfigNotFoundError" "Nothing is set of that target.",
+    NothingToReset = 404 "XMinioConfigNotFoundError" "The specified target is not configured.",
     NotAllowed = 403 "XMinioIAMActionNotAllowed" "Specified IAM action is not allowed",
     OnePolicy = 400 "XMinioAdminInvalidRequest" "Only a single policy may be specified here.",
     ProviderExists = 400 "XMinioAdminConfigIDPCfgNameAlreadyExists" "An IDP configuration with the given name already exists",
@@ -58,34 +58,34 @@ reasons! {
     PolicyMalformed = 400 "XMinioMalformedIAMPolicy" "The policy is not valid.",
     PolicyNameInvalid = 400 "PolicyInvalidName" "Policy name may not contain comma",
     PolicyUnchanged = 400 "XMinioAdminPolicyChangeAlreadyApplied" "The specified policy change is already in effect.",
-    RebalanceNeedless = 501 "NotImplemented" "No pool was added. When one is, keys move to it by themselves.",
+    RebalanceNeedless = 501 "NotImplemented" "No pool was added. Rebalancing starts automatically when a pool is added.",
     RebalanceNotStarted = 404 "XMinioAdminRebalanceNotStarted" "Pool rebalance is not started",
-    RemoteTargetInUse = 400 "XMinioAdminRemoteRemoveDisallowed" "A replication rule names this target; remove the rule first.",
+    RemoteTargetInUse = 400 "XMinioAdminRemoteRemoveDisallowed" "A replication rule uses this target; remove the rule first.",
     RemoteTargetMissing = 404 "XMinioAdminRemoteTargetNotFoundError" "The remote target does not exist",
-    RemoteTargetNotDone = 501 "NotImplemented" "This is not implemented of a remote target; leave it out",
+    RemoteTargetNotDone = 501 "NotImplemented" "This remote target option is not supported; omit it",
     RemoteTargetUnanswered = 400 "XMinioAdminReplicationRemoteConnectionError" "The remote target cannot be used; check its address and credentials",
-    RemoteTargetUnversioned = 400 "RemoteTargetNotVersionedError" "The bucket of the remote target keeps no versions; enable its versioning.",
-    RemoteTargetWithoutLock = 400 "ReplicationDestinationMissingLockError" "The bucket has object lock, and that of the remote target has none; give it one.",
+    RemoteTargetUnversioned = 400 "RemoteTargetNotVersionedError" "The remote target's bucket is not versioned; enable versioning on it.",
+    RemoteTargetWithoutLock = 400 "ReplicationDestinationMissingLockError" "The source bucket has object lock, but the remote target's bucket does not; enable object lock on it.",
     Reserved = 403 "XMinioInvalidIAMCredentials" "Credential is not allowed to be same as admin access key",
     SecretInvalid = 400 "XMinioAdminInvalidSecretKey" "The secret key is invalid.",
-    SettingRefused = 400 "XMinioConfigError" "The setting is not possible here.",
+    SettingRefused = 400 "XMinioConfigError" "The setting is not supported.",
     SecretMissing = 400 "XMinioAdminNoSecretKey" "No secret key was provided.",
-    SitesRefused = 400 "XMinioSiteReplicationInvalidRequest" "The sites cannot be changed so",
-    SitesUntold = 400 "XMinioSiteReplicationPeerResp" "This deployment has no sites any more, but not all of them know it",
+    SitesRefused = 400 "XMinioSiteReplicationInvalidRequest" "Invalid site replication request",
+    SitesUntold = 400 "XMinioSiteReplicationPeerResp" "Site replication was removed from this deployment, but not all sites could be notified",
     TargetUnusable = 400 "XMinioAdminConfigBadJSON" "The target cannot be used",
-    TierBucketMissing = 400 "XMinioAdminTierBucketNotFound" "The bucket of the tier does not exist; make it first",
-    TierCredentialsInvalid = 400 "XMinioAdminTierInvalidCredentials" "The tier does not let these credentials put, get and delete",
-    TierCredentialsMissing = 403 "XMinioAdminTierMissingCredentials" "A tier needs an access key and its secret; roles are not taken.",
+    TierBucketMissing = 400 "XMinioAdminTierBucketNotFound" "The tier's bucket does not exist; create it first",
+    TierCredentialsInvalid = 400 "XMinioAdminTierInvalidCredentials" "The tier's credentials must allow putting, getting and deleting objects",
+    TierCredentialsMissing = 403 "XMinioAdminTierMissingCredentials" "A tier needs an access key and a secret key; roles are not supported.",
     TierExists = 409 "XMinioAdminTierAlreadyExists" "Specified remote tier already exists",
     TierInvalid = 400 "XMinioAdminTierInvalidConfig" "The tier cannot be used",
     TierMissing = 404 "XMinioAdminTierNotFound" "Specified remote tier was not found",
-    TierNameInvalid = 400 "XMinioAdminTierNameNotUpperCase" "The name of a tier has capitals, digits and -_. behind the first, 64 at most.",
-    TierNameReserved = 400 "XMinioAdminTierReserved" "That is the name of a storage class; choose another.",
-    TierNeeded = 400 "XMinioAdminTierBackendNotEmpty" "Versions are on the tier, or on their way there; remove its rules, and delete them or copy them onto themselves.",
-    TierTypeUnsupported = 400 "XMinioAdminTierTypeUnsupported" "A tier is of type minio or s3.",
+    TierNameInvalid = 400 "XMinioAdminTierNameNotUpperCase" "A tier name must have at most 64 characters: upper-case letters, digits and, after the first character, any of -_.",
+    TierNameReserved = 400 "XMinioAdminTierReserved" "The tier name is reserved for a storage class; choose another.",
+    TierNeeded = 400 "XMinioAdminTierBackendNotEmpty" "The tier holds object versions, or transitions to it are in progress; remove its lifecycle rules, then delete the versions or copy them onto themselves.",
+    TierTypeUnsupported = 400 "XMinioAdminTierTypeUnsupported" "The tier type must be minio or s3.",
 }
 
-/// A reason, and what exactly is wrong.
+/// An admin API error: its code and message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
@@ -94,7 +94,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Says so behind the reason's own text.
+    /// Appends a detail to the code's standard text.
     pub fn because(reason: Reason, what: impl std::fmt::Display) -> Self {
         Self { reason, message: format!("{} ({what})", reason.text()).into() }
     }

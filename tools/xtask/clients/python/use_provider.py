@@ -124,7 +124,7 @@ with oidc_provider_mock.run_server_in_thread() as server:
         (address, cookie), (_, other) = visit(), visit()
         refused(page(address, other), "another browser")
         assert "AWS_" in page(address, cookie)
-        refused(page(address, cookie), "not again")
+        refused(page(address, cookie), "already used")
         admin.config_reset(SECTION)
 
     run(boto3_signs_in, minio_py_signs_in, strangers_do_not, a_browser_signs_in,

@@ -80,8 +80,8 @@ fn rebuild(
     let mark = server.log_mark();
     fs::remove_dir_all(launch.drive(0)).context("losing a drive")?;
     fs::create_dir(launch.drive(0)).context("replacing it")?;
-    let joined = server.await_line(mark, &["drive joined its set"], READY)?;
-    let refilled = server.await_line(mark, &["drive refilled"], REFILLED)?;
+    let joined = server.await_line(mark, &["healing started"], READY)?;
+    let refilled = server.await_line(mark, &["drive healed"], REFILLED)?;
     server.stop()?;
     Ok(on_a_drive / refilled.duration_since(joined).as_secs_f64())
 }

@@ -9,7 +9,7 @@
 //!   with foreign bytes is refused until it is emptied. No restart is needed.
 //!
 //! The log lines relied upon hold the drive's directory and one of these phrases: `drive fenced`,
-//! `drive is back`, `drive refilled`, `drive stays down`. That nothing is unsettled is read from the
+//! `drive is back`, `drive healed`, `drive stays offline`. That nothing is unsettled is read from the
 //! metric `basalt_unsettled_records`.
 
 use std::fs;
@@ -218,7 +218,7 @@ impl Siege<'_> {
         let (status, text) = refusal(&mut client, &request)?;
         ensure!(status == 503, "a PUT with {lost} drives lost was answered {status}: {text}");
         let text = text.to_lowercase();
-        ensure!(text.contains("set 0"), "the text does not name the set: {text}");
+        ensure!(text.contains("set 1"), "the text does not name the set: {text}");
         ensure!(
             text.contains(&format!("{short} more drive")),
             "the text does not say that {short} are missing: {text}"
@@ -265,7 +265,7 @@ impl Siege<'_> {
         for (way, path) in &paths {
             let (phrase, limit) = match way {
                 Way::Rename => ("drive is back", RETURN_LIMIT),
-                Way::Remove | Way::Overwrite => ("drive refilled", REFILL_LIMIT),
+                Way::Remove | Way::Overwrite => ("drive healed", REFILL_LIMIT),
             };
             self.server.await_line(mark, &[phrase, &path.to_string_lossy()], limit)?;
         }
@@ -275,9 +275,9 @@ impl Siege<'_> {
     /// Foreign bytes stay untouched and unused; emptied, the directory is taken.
     fn ensure_foreign_refused(&self, mark: usize, path: &Path) -> Result<()> {
         let shown = path.to_string_lossy();
-        self.server.await_line(0, &["drive stays down", &shown], RETURN_LIMIT)?;
+        self.server.await_line(0, &["drive stays offline", &shown], RETURN_LIMIT)?;
         ensure!(
-            !self.server.has_line(mark, &["drive refilled", &shown]),
+            !self.server.has_line(mark, &["drive healed", &shown]),
             "foreign bytes were taken: {shown}"
         );
         for entry in fs::read_dir(path)? {

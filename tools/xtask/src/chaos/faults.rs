@@ -412,12 +412,12 @@ fn destroy(fleet: &Fleet, random: &mut Random, fault: Fault, node: usize) -> Res
     server.await_line(mark, &["drive fenced", &shown], FENCE_LIMIT)?;
     let fenced_after = begun.elapsed();
     if fault == Fault::OverwriteDrive {
-        server.await_line(mark, &["drive stays down", &shown], FENCE_LIMIT)?;
+        server.await_line(mark, &["drive stays offline", &shown], FENCE_LIMIT)?;
         remove(&path)?;
     }
     let begun = Instant::now();
     fs::create_dir(&path).context("an empty drive")?;
-    server.await_line(mark, &["drive refilled", &shown], REFILL_LIMIT)?;
+    server.await_line(mark, &["drive healed", &shown], REFILL_LIMIT)?;
     let what = format!(
         "drive {} of node {} destroyed, fenced after {} ms, refilled after {} ms",
         drive + 1,

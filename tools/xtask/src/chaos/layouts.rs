@@ -115,7 +115,7 @@ fn exchange(fleet: &mut Fleet, field: &Field<'_>) -> Result<String> {
     for node in nodes {
         let path = fleet.drive(node, 0);
         let (drive, shown) = (path.to_string_lossy(), node + 1);
-        let said = fleet.server(node).await_line(0, &["drive stays down", &drive], TELL_LIMIT);
+        let said = fleet.server(node).await_line(0, &["drive stays offline", &drive], TELL_LIMIT);
         said.with_context(|| format!("node {shown}"))?;
     }
     fleet.await_ready(START_LIMIT).context("with exchanged drives")?;

@@ -4,7 +4,7 @@
 //! Then one drive is given up by the operator's word, filled anew, and comes back all the same.
 //!
 //! The log lines relied upon hold the drive's directory and one of these phrases: `basalt replace`, `drive is
-//! back`, `drive refilled`.
+//! back`, `drive healed`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -90,7 +90,7 @@ impl Race<'_> {
                 server.await_line(0, &told, NOTICE_LIMIT)?;
             }
             thread::sleep(self.late);
-            ensure!(!server.has_line(0, &["drive joined its set"]), "a drive was replaced");
+            ensure!(!server.has_line(0, &["healing started"]), "a drive was replaced");
             if comes_while_it_runs {
                 drives.iter().try_for_each(|drive| mount(&self.launch.drive(*drive)))?;
                 self.await_all_back(&server, drives)?;
@@ -115,12 +115,12 @@ impl Race<'_> {
         server.await_line(0, &["basalt replace", &shown], NOTICE_LIMIT)?;
         let said = Command::new(&self.launch.program).arg("replace").arg(&path).output()?;
         ensure!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
-        server.await_line(0, &["drive refilled", &shown], REFILL_LIMIT)?;
+        server.await_line(0, &["drive healed", &shown], REFILL_LIMIT)?;
         self.field.verify_all().context("with the new drive")?;
         let mark = server.log_mark();
         fs::remove_dir_all(&path).context("removing the new drive")?;
         mount(&path)?;
-        server.await_line(mark, &["drive refilled", &shown], REFILL_LIMIT)?;
+        server.await_line(mark, &["drive healed", &shown], REFILL_LIMIT)?;
         self.field.verify_all().context("with the old drive")?;
         server.stop()?;
         self.ensure_sound()

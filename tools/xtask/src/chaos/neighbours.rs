@@ -98,7 +98,7 @@ fn strangers(fleet: &mut Fleet, field: &Field<'_>, seed: u64, verdict: &mut Verd
     let right = fleet.launches[STRANGER].clone();
     let mut wrong = right.clone();
     wrong.credentials.secret = "another-secret".into();
-    let found = refused(fleet, wrong, "its root user or password is another one", field, seed);
+    let found = refused(fleet, wrong, "its root user or password differs", field, seed);
     verdict.check("a node with another password is refused", found);
     let mut wrong = right.clone();
     wrong.environment = vec![("MINIO_STORAGE_CLASS_STANDARD", "EC:2".to_owned())];

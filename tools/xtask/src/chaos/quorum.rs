@@ -97,7 +97,7 @@ fn ensure_refused(field: &Field<'_>, node: usize) -> Result<String> {
     let (status, text) = refusal(&mut client, &Request::new("PUT", BUCKET, "refused").body(b"x"))?;
     ensure!(status == 503, "a PUT was answered {status}: {text}");
     let text = text.to_lowercase();
-    ensure!(text.contains("set 0"), "the text does not name the set: {text}");
+    ensure!(text.contains("set 1"), "the text does not name the set: {text}");
     ensure!(text.contains("1 more drive"), "the text does not say that one is missing: {text}");
     Ok(String::new())
 }

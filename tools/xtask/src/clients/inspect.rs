@@ -51,7 +51,8 @@ fn inspect(launch: &Launch, drive: &Path, arguments: &[&str]) -> Command {
 fn verify_all(launch: &Launch) -> Result<String> {
     for drive in 0..launch.layout.drives {
         let said = output(&mut inspect(launch, &launch.drive(drive), &["--verify"]))?;
-        for expected in ["4 of 4 copies whole", "without a fault, 0 corrupt", "journal ", "keys "] {
+        for expected in ["4 of 4 copies intact", "without a fault, 0 corrupt", "journal ", "keys "]
+        {
             ensure!(said.contains(expected), "drive {drive}: no {expected:?} in {said}");
         }
         ensure!(

@@ -1,4 +1,4 @@
-//! s3cmd: a configuration file, copies whole and in parts, folders kept in step, listing, removing.
+//! s3cmd: a configuration file, copies intact and in parts, folders kept in step, listing, removing.
 
 use std::fs;
 

@@ -1,8 +1,8 @@
-//! All identities in one zip, as `mc admin cluster iam export` writes it for MinIO: [`export`] and [`import`] take
-//! users from one server to another, be it of the other kind.
+//! The zip format of `mc admin cluster iam export`. [`export`] and [`import`] move identities
+//! between servers, including to and from MinIO.
 //!
-//! The documents hold secrets in the clear. Whatever comes in is as strange as its sender likes: it is read within
-//! bounds, and every item in it has to pass what a call of its own would.
+//! The documents hold secrets in plain text. Input is untrusted: reading is bounded, and each item
+//! must pass the same checks as the admin call that would create it.
 
 pub(crate) mod export;
 pub(crate) mod import;
@@ -68,7 +68,7 @@ struct KeyEntry {
     claims: Option<Claims>,
 }
 
-/// What is said of a key whose parent a directory knows; of others these are empty.
+/// The claims of a service account whose parent is an LDAP user; empty for other accounts.
 #[derive(Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(Debug, PartialEq, Eq))]
 #[serde(rename_all = "camelCase", default)]

@@ -1,4 +1,4 @@
-//! Groups: what several users have in common. Who is in one stands with the users.
+//! Admin calls for groups. Membership is stored in the user records.
 
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{Group, User};
@@ -22,7 +22,7 @@ struct Wanted {
     removes: bool,
 }
 
-/// Adds or removes members. To remove none removes the group itself, which must be empty.
+/// Adds or removes members. A removal without members deletes the group, which must be empty.
 pub(super) async fn update_members(context: &Context<'_>, body: &[u8]) -> Result<()> {
     let Wanted { group, members, removes } = parse(body)?;
     let members = members.unwrap_or_default();

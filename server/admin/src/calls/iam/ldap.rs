@@ -1,5 +1,5 @@
-//! Policies of people and groups whom a directory knows: `mc idp ldap policy`. They are kept by distinguished names, as
-//! the directory itself writes these.
+//! Policy attachments of LDAP users and groups (`mc idp ldap policy`). They are stored by
+//! distinguished name, spelled as the directory spells it.
 
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{DirectoryEntry, Group, User};
@@ -24,7 +24,8 @@ pub(super) async fn attach(context: &Context<'_>, body: &[u8]) -> Result<String>
     attach_to(context, &found, &policies).await
 }
 
-/// Whoever has left the directory can be named by its distinguished name still.
+/// Detaches policies. An entry that has left the directory can still be specified by its
+/// distinguished name.
 pub(super) async fn detach(context: &Context<'_>, body: &[u8]) -> Result<String> {
     let (holder, policies) = parse::<Wanted>(body)?.read()?;
     let found = match find(context, &holder).await? {
@@ -49,7 +50,7 @@ async fn find(context: &Context<'_>, holder: &Holder) -> Result<Option<Holder>> 
     let unanswered = |error| Refusal::because(Reason::DirectoryUnanswered, error);
     match found.map_err(unanswered)? {
         Some(dn) if dn.len() > DN_BYTES_MAX => {
-            let what = format!("a distinguished name has up to {DN_BYTES_MAX} bytes");
+            let what = format!("a distinguished name must have at most {DN_BYTES_MAX} bytes");
             Err(Refusal::because(Reason::InvalidArgument, what).into())
         }
         found => Ok(found.map(|dn| Holder::Entry { dn, is_group })),
@@ -68,7 +69,7 @@ fn missing(holder: &Holder) -> Refusal {
     if named(holder).1 { no_such_group() } else { no_such_user() }
 }
 
-/// Who has which policies. Names are taken as they are written, or as the directory would write them.
+/// Lists policy attachments. Names match as given or as the directory would spell them.
 pub(super) async fn tell(context: &Context<'_>) -> Result<String> {
     let (mut users, mut groups) = (Vec::new(), Vec::new());
     for (dn, entry) in context.identities.list::<DirectoryEntry>().await? {

@@ -1,5 +1,5 @@
-//! Policies by name: documents that users and groups refer to. [`mapping`] says who refers to which,
-//! [`entities`] tells that from either side.
+//! Admin calls for the named policies that users and groups refer to. [`mapping`] attaches them,
+//! and [`entities`] lists the attachments.
 
 pub(crate) mod entities;
 pub(crate) mod mapping;
@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::{Context, Result, check_name};
 
-/// A document that an identity may go by, as it is kept and told.
+/// Validates an identity policy and returns it in the form that is stored and reported.
 pub(super) fn understood(document: Json) -> Result<Json, Refusal> {
     let invalid = |reason: String| Refusal {
         reason: Reason::PolicyMalformed,
@@ -55,7 +55,8 @@ pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
     context.publish().await
 }
 
-/// Keeps a document by that name. One that says what is there from the start stands for itself.
+/// Stores a named policy. A document equal to the built-in policy of that name is treated as the
+/// built-in.
 pub(super) async fn put(context: &Context<'_>, name: &str, document: Json) -> Result<()> {
     check_name(name)?;
     let document = understood(document)?.to_string();
@@ -71,8 +72,8 @@ pub(super) async fn put(context: &Context<'_>, name: &str, document: Json) -> Re
     context.change(name, put).await
 }
 
-/// Keeps the place of a policy that cannot be had, unless a real one is kept by that name. Those who have it get nothing
-/// by it, and where it `may_deny` something, nothing at all.
+/// Stores a placeholder for a policy that cannot be imported, unless a real policy has that name.
+/// The placeholder allows nothing, and denies everything if the original `may_deny` something.
 pub(super) async fn keep_place(context: &Context<'_>, name: &str, may_deny: bool) -> Result<()> {
     const NOTHING: &str = r#"{"Version":"2012-10-17","Statement":[]}"#;
     let document = if may_deny { DENIAL } else { NOTHING }.to_owned();
@@ -83,7 +84,7 @@ pub(super) async fn keep_place(context: &Context<'_>, name: &str, may_deny: bool
     context.change(name, put).await
 }
 
-/// One that is there from the start comes back as it was.
+/// Removes a policy. A built-in policy reverts to its default.
 pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
     let name = context.parameters.one("name");
     if check_name(name).is_err() {
@@ -100,7 +101,7 @@ pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
     context.publish().await
 }
 
-/// With `v=2` the policy stands among its name and its dates.
+/// Returns a policy; with `v=2`, together with its name and dates.
 pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
@@ -123,7 +124,13 @@ pub(super) async fn info(context: &Context<'_>) -> Result<String> {
     Ok(match context.parameters.one("v") {
         "" => indented(&policy),
         "2" => indented(&Told { policy_name: name, policy, create_date, update_date }),
-        _ => return Err(Refusal::because(Reason::InvalidArgument, "v is 2, or absent").into()),
+        _ => {
+            return Err(Refusal::because(
+                Reason::InvalidArgument,
+                "the parameter v must be 2 or absent",
+            )
+            .into());
+        }
     })
 }
 
@@ -131,7 +138,7 @@ pub(super) async fn list(context: &Context<'_>) -> Result<String> {
     Ok(serde_json::to_string(&every(context).await?).expect("names are texts"))
 }
 
-/// All documents there are, by name.
+/// All policy documents, by name.
 pub(super) async fn every(context: &Context<'_>) -> Result<BTreeMap<String, Json>> {
     let builtin = BUILTIN.iter().map(|(name, document)| ((*name).to_owned(), read(document)));
     let mut all: BTreeMap<String, Json> = builtin.collect();
@@ -141,7 +148,7 @@ pub(super) async fn every(context: &Context<'_>) -> Result<BTreeMap<String, Json
     Ok(all)
 }
 
-/// The policy of that name, be it one that is there from the start.
+/// The stored or built-in policy of that name.
 pub(super) async fn find(context: &Context<'_>, name: &str) -> Result<Option<NamedPolicy>> {
     if check_name(name).is_err() {
         return Ok(None);
@@ -158,12 +165,12 @@ pub(super) fn no_such_policy() -> Refusal {
     Refusal::because(Reason::NoSuchPolicy, "Specified canned policy does not exist")
 }
 
-/// A document that is kept: it was understood once.
+/// Parses a stored document, which was validated when it was written.
 pub(super) fn read(document: &str) -> Json {
     Json::parse(document.as_bytes()).unwrap_or(Json::Null)
 }
 
-/// For people, who read it in `mc`.
+/// Pretty-printed JSON, because `mc` shows it as it is.
 pub(super) fn indented(value: &impl Serialize) -> String {
     serde_json::to_string_pretty(value).expect("names are texts")
 }

@@ -1,9 +1,10 @@
 //! Further access keys of a user or of root, which MinIO calls service accounts. [`list`] says what there is,
 //! [`ldap`] and [`openid`] are about those of guests, [`temporary`] about those that end by themselves.
 //!
-//! Everybody may make, see and remove its own, unless a policy denies it. No key can do more than whoever it is
-//! of, and none gets more than whoever made it: only root makes keys of root, and a key that a policy binds makes
-//! keys of its own user that are bound by the same, and end no later than itself.
+//! Users may create, view and remove their own unless a policy denies it. A service account never
+//! has more permissions than its parent or its creator. Only root creates service accounts for
+//! root. If a key that is restricted by a policy creates one for its own user, the new key has the
+//! same restriction and expires no later.
 
 pub(super) mod ldap;
 pub(super) mod list;
@@ -65,7 +66,7 @@ fn given<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Jso
     Json::deserialize(deserializer).map(Some)
 }
 
-/// The policy of a key as it is kept. An empty one, as consoles send it, is none.
+/// A service account's policy in stored form. An empty policy, which consoles send, means none.
 pub(super) fn policy(document: Json) -> Result<Option<String>, Refusal> {
     let is_empty = |value: &Json| match value {
         Json::Null => true,
@@ -80,11 +81,11 @@ pub(super) fn policy(document: Json) -> Result<Option<String>, Refusal> {
     }
 }
 
-/// When a key ends; both zeros of the calendars in use are never.
+/// Parses an expiration time. The Unix epoch and Go's zero time both mean never.
 pub(super) fn moment(text: Option<&str>) -> Result<Option<u64>, Refusal> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
     let moment = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| {
-        Refusal::because(Reason::InvalidArgument, "the expiration is no time of RFC 3339")
+        Refusal::because(Reason::InvalidArgument, "the expiration is not an RFC 3339 timestamp")
     })?;
     let seconds = u64::try_from(moment.unix_timestamp()).unwrap_or(0);
     Ok((seconds > 0).then_some(seconds * 1000))
@@ -98,7 +99,7 @@ fn expires(text: Option<&str>, now_ms: u64) -> Result<Option<u64>, Refusal> {
     match expires_ms.is_none_or(|ms| lives.contains(&ms)) {
         true => Ok(expires_ms),
         false => {
-            let what = "invalid service account expiration: 15 minutes to 365 days ahead";
+            let what = "invalid service account expiration: must be 15 minutes to 365 days ahead";
             Err(Refusal::because(Reason::InvalidArgument, what))
         }
     }
@@ -114,11 +115,11 @@ fn lasting(expires_ms: Option<u64>, now_ms: u64) -> About {
 fn check_texts(name: &str, description: &str) -> Result<(), Refusal> {
     let is_named = name.is_empty() || name.starts_with(|first: char| first.is_ascii_alphabetic());
     if !is_named || name.chars().count() > NAME_CHARACTERS_MAX {
-        let what = "a name begins with a letter and has up to 32 characters";
+        let what = "the name must begin with a letter and have at most 32 characters";
         return Err(Refusal::because(Reason::InvalidArgument, what));
     }
     if description.len() > DESCRIPTION_BYTES_MAX {
-        let what = "a description has up to 256 bytes";
+        let what = "the description must have at most 256 bytes";
         return Err(Refusal::because(Reason::InvalidArgument, what));
     }
     Ok(())
@@ -149,15 +150,15 @@ impl Wanted {
     }
 }
 
-/// Fails where somebody would get more by a key than it has itself.
+/// Fails if managing a key of `parent` would let the caller escalate its privileges.
 pub(super) fn check_reach(asking: &Asking<'_>, parent: &str, is_root: bool) -> Result<(), Refusal> {
     if is_root && !asking.is_root {
-        let what = "only root manages access keys of root";
+        let what = "only root can manage root's access keys";
         return Err(Refusal::because(Reason::AccessDenied, what));
     }
     if asking.is_bound && parent == asking.user {
-        let what =
-            "an access key that is bound by a policy cannot loosen or give out others of its user";
+        let what = "an access key that is restricted by a policy cannot loosen or issue other keys of \
+             its user";
         return Err(Refusal::because(Reason::AccessDenied, what));
     }
     Ok(())
@@ -293,8 +294,8 @@ pub(super) async fn update(context: &Context<'_>, body: &[u8]) -> Result<()> {
         key.expires_ms = expires_ms.unwrap_or(key.expires_ms);
         let outlasts = own_end.is_some_and(|own| key.expires_ms.is_none_or(|end| end > own));
         if gives_time && outlasts && key.parent == context.asking.user {
-            let what = "an access key that ends cannot prolong or take over one that ends later; \
-                        ask as its user";
+            let what = "an expiring access key cannot extend or take over a key that expires later; use the \
+             parent user's credentials";
             return Err(Refusal::because(Reason::AccessDenied, what));
         }
         // What is not spoken of stays: a new name loosens nothing.
@@ -307,7 +308,8 @@ pub(super) async fn update(context: &Context<'_>, body: &[u8]) -> Result<()> {
     context.publish().await
 }
 
-/// Somebody else's keys are not there for who may not remove them.
+/// Removes a service account. Another user's key is reported as missing if the caller may not
+/// remove it.
 pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
     let missing = || Refusal::from(Reason::NoSuchServiceAccount);
     let remove = |before: Option<AccessKey>| {

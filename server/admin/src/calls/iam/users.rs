@@ -1,4 +1,4 @@
-//! Users: who has an access key of its own, a secret, policies and groups.
+//! Admin calls for local users, each of whom has an access key, a secret key, policies and groups.
 
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{AccessKey, Sessions, User};
@@ -14,8 +14,8 @@ use super::{Context, Result, parse, status, status_text};
 
 const SECRET_CHARACTERS_MIN: usize = 8;
 
-/// What is asked for a user. A policy that is named here counts for nothing: whoever may change its own secret
-/// could give itself one.
+/// The body of an add-user request. A policy in it is ignored: otherwise users who may change their
+/// own secret could grant themselves one.
 #[derive(Deserialize)]
 struct Wanted {
     #[serde(default, rename = "secretKey")]
@@ -42,13 +42,13 @@ pub(super) fn check_access_key(name: &str) -> Result<(), Refusal> {
     match is_user_name(name) {
         true => Ok(()),
         false => {
-            let what = format!("it has {USER_NAMES}");
+            let what = format!("it must have {USER_NAMES}");
             Err(Refusal::because(Reason::AccessKeyInvalid, what))
         }
     }
 }
 
-/// A new user, or the same with another secret.
+/// Builds a new user, or the existing user with a new secret.
 pub(super) fn put(
     before: Option<User>,
     secret: &str,
@@ -63,11 +63,13 @@ pub(super) fn put(
     Ok(User { secret, enabled, updated_ms: now_ms, ..before.unwrap_or_else(new) })
 }
 
-/// Any user can choose the name of a further access key, so an administrator is told how to get the name back.
+/// Fails if a service account has this name. Any user can choose such a name, so the error explains
+/// how to reclaim it.
 pub(super) async fn check_no_access_key(context: &Context<'_>, name: &str) -> Result<()> {
     let Some(key) = context.identities.read::<AccessKey>(name).await? else { return Ok(()) };
     let message = format!(
-        "The name {name} is that of an access key of {}. Remove that key (mc admin accesskey rm), or choose another name.",
+        "The name {name} is in use by an access key of {}. Remove that key (mc admin accesskey \
+         rm), or choose another name.",
         key.parent
     );
     Err(basalt_wire::admin::error::Refusal { reason: Reason::Reserved, message: message.into() }
@@ -96,7 +98,7 @@ pub(super) async fn add(context: &Context<'_>, body: &[u8]) -> Result<()> {
     context.publish().await
 }
 
-/// Its access keys end with it, those too that are made at the same moment: see `access_keys`.
+/// Removes a user and invalidates its service accounts, including those created concurrently.
 pub(super) async fn remove(context: &Context<'_>) -> Result<()> {
     let name = context.parameters.one("accessKey");
     if (context.is_reserved)(name) || name == context.asking.user {
@@ -122,7 +124,7 @@ async fn remove_keys(context: &Context<'_>, parent: &str) -> Result<()> {
 pub(super) async fn set_status(context: &Context<'_>) -> Result<()> {
     let name = context.parameters.one("accessKey");
     if name == context.asking.user {
-        let what = "nobody switches itself on or off";
+        let what = "users cannot enable or disable themselves";
         return Err(Refusal::because(Reason::InvalidArgument, what).into());
     }
     let enabled = status(context.parameters.one("status"))?;

@@ -73,7 +73,7 @@ fn a_browser_is_shown_credentials_that_no_other_page_reads() {
     assert_eq!(page.header("cache-control"), "no-store");
     assert!(page.header("content-security-policy").ends_with("; sandbox"));
     assert!(page.header("set-cookie").contains("=; Max-Age=0;"));
-    fails(&visit.end(&world), 400, "not again");
+    fails(&visit.end(&world), 400, "already used");
 }
 
 #[test]
@@ -91,13 +91,21 @@ fn nothing_of_one_sign_in_is_good_for_another() {
     for state in [String::new(), other.state] {
         fails(&Visit { state, ..own.clone() }.end(&world), 403, "another browser");
     }
-    fails(&Visit { code: other.code, ..own.clone() }.end(&world), 400, "this code");
-    fails(&own.end_with(&world, "&iss=https://other.test", WINDOW), 400, "that was asked");
+    fails(
+        &Visit { code: other.code, ..own.clone() }.end(&world),
+        400,
+        "rejected the authorization code",
+    );
+    fails(
+        &own.end_with(&world, "&iss=https://other.test", WINDOW),
+        400,
+        "expected identity provider",
+    );
     fails(&own.end_with(&world, "&error=%3Cno%3E", WINDOW), 403, "&lt;no&gt;");
     for nonce in [json!("other"), json!(""), json!(true), Value::Null] {
         fails(&visit(json!({"nonce": nonce})).end(&world), 400, "nonce");
     }
-    fails(&visit(json!({"aud": "other"})).end(&world), 400, "somebody else");
+    fails(&visit(json!({"aud": "other"})).end(&world), 400, "another client");
     shown(&own.end_with(&world, "&iss=https://idp.test", WINDOW));
 }
 
@@ -170,7 +178,11 @@ fn a_browser_signs_in_at_a_multi_tenant_issuer() {
     let claims = json!({"iss": "https://idp.test/a-1/v2.0", "tid": "a-1"});
     let visit = Visit::new(&world, &provider, "", &claims);
     for other in ["https://other.test/a-1/v2.0", "https://idp.test/a/1/v2.0"] {
-        fails(&visit.end_with(&world, &format!("&iss={other}"), WINDOW), 400, "that was asked");
+        fails(
+            &visit.end_with(&world, &format!("&iss={other}"), WINDOW),
+            400,
+            "expected identity provider",
+        );
     }
     let page = visit.end_with(&world, "&iss=https://idp.test/a-1/v2.0", WINDOW);
     assert!(shown(&page).reads(&world, "key"));

@@ -379,7 +379,7 @@ fn access_keys_move_with_their_directory() {
 fn the_log_warns_of_access_keys_that_an_export_leaves_out() {
     let world = with_key();
     let export = || drop(answer(&world, ROOT, ("GET", "export-iam"), b""));
-    let warns = || basalt_notify::logging::during(export).contains("leaves out access keys");
+    let warns = || basalt_notify::logging::during(export).contains("omits access keys");
     assert!(!warns());
     put_text(&world, ("PUT", "set-config-kv"), "identity_ldap enable=off").is_done();
     assert!(warns());

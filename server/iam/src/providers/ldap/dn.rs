@@ -1,4 +1,4 @@
-//! Distinguished names: the same one is always written in the same way, whoever wrote it first.
+//! Parses distinguished names and normalises their spelling.
 
 use std::fmt::{self, Write};
 
@@ -10,7 +10,7 @@ pub struct Dn(Vec<Part>);
 type Part = Vec<(String, Vec<u8>)>;
 
 impl Dn {
-    /// `None` where it is none.
+    /// `None` if the text is not a distinguished name.
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = vec![Vec::new()];
         let mut rest = text.trim_start();
@@ -37,7 +37,8 @@ impl Dn {
         Some(Self(parts))
     }
 
-    /// Whether it stands somewhere below `base`, or is it. Directories do not tell capitals from small letters there.
+    /// Whether this name equals `base` or lies below it. Like directories, the comparison ignores
+    /// case.
     pub fn is_below(&self, base: &Self) -> bool {
         let Some(above) = self.0.len().checked_sub(base.0.len()) else { return false };
         let is_same = |(one, other): (&Part, &Part)| {

@@ -1,7 +1,7 @@
-//! Filters of searches, from the text that an operator writes (RFC 4515) to the elements that a directory reads.
+//! Parses LDAP search filters (RFC 4515) and encodes them for the server.
 //!
-//! What a client says never stands in a text that is parsed: it is put in the place of `%s` and `%d` when the filter is
-//! an element already, so whatever it holds is a value.
+//! Client input is never parsed. It replaces `%s` and `%d` in the parsed filter, so it is always a
+//! value and cannot inject filter syntax.
 
 use rasn::types::{OctetString, SetOf};
 use rasn_ldap::{
@@ -37,7 +37,7 @@ pub(super) enum Comparison {
     Similar,
 }
 
-/// A value, with the places where something is put in.
+/// A value with placeholders.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Text(Vec<Piece>);
 
@@ -50,7 +50,7 @@ enum Piece {
     UserDn,
 }
 
-/// What is put in.
+/// The values for the placeholders.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct User<'a> {
     pub(super) name: &'a str,
@@ -60,10 +60,14 @@ pub(super) struct User<'a> {
 impl Filter {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (filter, rest) = one(text.trim(), 0)?;
-        if rest.is_empty() { Ok(filter) } else { Err(format!("{rest:?} stands behind the filter")) }
+        if rest.is_empty() {
+            Ok(filter)
+        } else {
+            Err(format!("unexpected {rest:?} after the filter"))
+        }
     }
 
-    /// Whether it asks for the name that somebody signs in by.
+    /// Whether the filter uses the login name.
     pub(super) fn names_user(&self) -> bool {
         let names = |text: &Text| text.0.contains(&Piece::UserName);
         match self {
@@ -75,8 +79,8 @@ impl Filter {
         }
     }
 
-    /// The attributes of which one has to be the name that somebody signs in by. `None` where the name is asked for in
-    /// another way too.
+    /// The attributes of which one must equal the login name. `None` if the filter also uses the
+    /// name in another way.
     pub(super) fn naming_attributes(&self) -> Option<Vec<&str>> {
         match self {
             Self::And(all) | Self::Or(all) => {
@@ -157,7 +161,8 @@ impl Text {
             } else if *first == b'\\' {
                 let digits = after.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
                 let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-                let wrong = || format!("a backslash in {text:?} has no two hexadecimal digits");
+                let wrong =
+                    || format!("a backslash in {text:?} is not followed by two hexadecimal digits");
                 literal.push(byte.ok_or_else(wrong)?);
                 rest = &after[2..];
             } else {
@@ -174,7 +179,8 @@ impl Text {
 
 /// The first filter of `text`, and what stands behind it.
 fn one(text: &str, depth: usize) -> Result<(Filter, &str), String> {
-    let inside = text.strip_prefix('(').ok_or_else(|| format!("{text:?} lacks its parenthesis"))?;
+    let inside =
+        text.strip_prefix('(').ok_or_else(|| format!("{text:?} has no opening parenthesis"))?;
     if depth > DEPTH_MAX {
         return Err(format!("the filter is nested more than {DEPTH_MAX} levels deep"));
     }
@@ -202,7 +208,7 @@ fn one(text: &str, depth: usize) -> Result<(Filter, &str), String> {
 }
 
 fn item(text: &str) -> Result<Filter, String> {
-    let wrong = || format!("({text}) compares nothing");
+    let wrong = || format!("({text}) is not a valid comparison");
     let (name, value) = text.split_once('=').ok_or_else(wrong)?;
     if let Some(name) = name.strip_suffix(':') {
         let mut parts = name.split(':').peekable();

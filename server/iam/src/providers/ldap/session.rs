@@ -1,4 +1,4 @@
-//! What is said to a directory, and what it answers: one request at a time.
+//! A session with an LDAP server, with one request in flight at a time.
 
 use std::io;
 
@@ -33,17 +33,17 @@ pub(super) enum Error {
     Io(#[from] io::Error),
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
-    #[error("the directory refuses to {what}: {text} (result code {code})")]
+    #[error("the LDAP server refused to {what}: {text} (result code {code})")]
     Refused { what: &'static str, code: u32, text: String },
     #[error("more than {ENTRIES_MAX} entries were found")]
     TooMany,
     #[error("the responses to one search have more than {SEARCH_BYTES_MAX} bytes")]
     TooLong,
-    #[error("the directory said more than that TLS may begin")]
+    #[error("the LDAP server sent unexpected data after its StartTLS response")]
     Early,
-    #[error("the directory does not take lookup_bind_dn with lookup_bind_password")]
+    #[error("the LDAP server rejected lookup_bind_dn and lookup_bind_password")]
     Account,
-    #[error("several people have this name: the user_dn_search_filter has to find one")]
+    #[error("several users match this name: user_dn_search_filter must match only one")]
     Ambiguous,
 }
 
@@ -87,7 +87,8 @@ impl Conversation {
         Self { line, received: BytesMut::new(), last: 0 }
     }
 
-    /// Goes on over TLS. What was said before that was understood by everybody on the way, and is not listened to.
+    /// Upgrades the connection to TLS. Data received before the handshake is unprotected and is
+    /// never used.
     pub(super) async fn start_tls(mut self) -> Result<Self, Error> {
         let request = ExtendedRequest { request_name: START_TLS.into(), request_value: None };
         self.send(ProtocolOp::ExtendedReq(request), None).await?;
@@ -95,7 +96,7 @@ impl Conversation {
             return Err(Unreadable::Malformed.into());
         };
         if outcome.code != SUCCESS {
-            return Err(outcome.refuses("begin TLS"));
+            return Err(outcome.refuses("start TLS"));
         }
         if !self.received.is_empty() {
             return Err(Error::Early);
@@ -103,8 +104,8 @@ impl Conversation {
         Ok(Self { line: self.line.secure().await?, ..self })
     }
 
-    /// Whether this is somebody's password. None is nobody's: many directories let everybody in who gives no password,
-    /// as one who has not proved anything.
+    /// Verifies a password. An empty one is always rejected, because many directories accept it as
+    /// an unauthenticated bind.
     pub(super) async fn knows(&mut self, dn: &str, password: &str) -> Result<bool, Error> {
         if dn.is_empty() || password.is_empty() {
             return Ok(false);
@@ -116,7 +117,7 @@ impl Conversation {
         }
     }
 
-    /// Goes on as somebody, or without a password as somebody who is not known.
+    /// Binds as `dn`, or anonymously if the password is empty.
     pub(super) async fn bind(&mut self, dn: &str, password: &str) -> Result<bool, Error> {
         let password = AuthenticationChoice::Simple(password.as_bytes().into());
         self.send(ProtocolOp::BindRequest(BindRequest::new(3, dn.into(), password)), None).await?;
@@ -126,7 +127,7 @@ impl Conversation {
         match outcome.code {
             SUCCESS => Ok(true),
             INVALID_CREDENTIALS => Ok(false),
-            _ => Err(outcome.refuses("sign in")),
+            _ => Err(outcome.refuses("bind")),
         }
     }
 
@@ -184,7 +185,7 @@ impl Conversation {
         }
     }
 
-    /// Says good-bye; nobody waits for an answer.
+    /// Unbinds without waiting for a response.
     pub(super) async fn end(mut self) {
         let _ = self.send(ProtocolOp::UnbindRequest(UnbindRequest), None).await;
     }

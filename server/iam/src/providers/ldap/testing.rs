@@ -1,5 +1,5 @@
-//! A directory in memory, as unkind as real ones: it lets everybody in who gives no password, shows its entries to
-//! its own account alone, and limits the entries of one response.
+//! An in-memory LDAP server with the pitfalls of real ones: it accepts any bind without a password,
+//! shows entries only to the lookup account, and limits the entries per response.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

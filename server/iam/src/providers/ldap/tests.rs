@@ -1,4 +1,4 @@
-//! Directories that answer as none should. Whole sign-ins stand with the token service.
+//! Tests against misbehaving LDAP servers. Complete sign-ins are tested with the STS API.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -190,7 +190,7 @@ fn what_cannot_be_meant_is_refused() {
         (("SERVER_ADDR", "ldap://corp"), "server_addr"),
         (("SERVER_INSECURE", "perhaps"), "perhaps"),
         (("USER_DN_SEARCH_BASE_DN", "people"), "people"),
-        (("USER_DN_SEARCH_FILTER", "(uid=ann)"), "where people are"),
+        (("USER_DN_SEARCH_FILTER", "(uid=ann)"), "user search is not fully configured"),
         (("USER_DN_SEARCH_FILTER", "uid=%s"), "parenthesis"),
     ] {
         let refused = decide(&[pair]).expect_err(cause);

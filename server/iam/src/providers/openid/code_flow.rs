@@ -1,8 +1,8 @@
-//! The sign-in of a browser by an authorization code (OpenID Connect Core 3.1, RFC 7636): where it is sent, and who it
-//! is when it comes back.
+//! Browser sign-in with the authorization code flow (OpenID Connect Core 3.1, RFC 7636).
 //!
-//! Nothing is kept in between but an [`Attempt`], which the browser carries. Its state ties the way back to that browser,
-//! its verifier the code, and its nonce the token. That a code is good once is the provider's to see to.
+//! The only state between redirect and callback is an [`Attempt`], which the browser carries. Its
+//! state binds the callback to that browser, its verifier binds the code, and its nonce binds the
+//! token. The provider must ensure that a code is used only once.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::providers::{Error, Guest};
 /// Of five bits each.
 const RANDOM_CHARACTERS: usize = 52;
 
-/// What this server is as the client of a provider.
+/// This server's OAuth client settings for a provider.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Client {
     /// Browsers may sign in by it.
@@ -38,7 +38,7 @@ pub struct Client {
     pub(super) scopes: String,
 }
 
-/// A sign-in that has begun. It leaves the server sealed only.
+/// A sign-in in progress. It leaves the server only in encrypted form.
 #[derive(Serialize, Deserialize)]
 pub struct Attempt {
     /// Its fingerprint.
@@ -50,7 +50,7 @@ pub struct Attempt {
     ends_ms: u64,
 }
 
-/// What a provider has given a browser on its way back.
+/// The parameters of the provider's callback.
 #[derive(Clone, Copy)]
 pub struct Brought<'a> {
     pub code: &'a str,
@@ -67,7 +67,7 @@ impl Attempt {
         Self { provider: provider.fingerprint(), redirect_uri, state, nonce, verifier, ends_ms }
     }
 
-    /// Its state begins with `mark`, by which it is told from others before it is opened.
+    /// Prefixes the state with `mark`, which identifies the attempt before it is decrypted.
     pub fn marked(self, mark: &str) -> Self {
         Self { state: format!("{mark}{}", self.state), ..self }
     }
@@ -110,17 +110,21 @@ impl Verifier {
         let issuer = self.issuers.get(&provider.config_url).await.map_err(Error::Unanswered)?;
         // One provider is not shown the code of another.
         if brought.issuer.map_or(issuer.names_itself, |name| !tenant::covers(&issuer.name, name)) {
-            let text = "the answer is not of the identity provider that was asked";
+            let text = "the response is not from the expected identity provider";
             return Err(Error::Refused(text.to_owned()));
         }
         let (form, authorization) = redemption(provider, &issuer, attempt, brought.code);
         let tokens = self.issuers.redeem(&issuer, form, authorization).await;
         let spent = || {
-            Error::Refused("the identity provider does not take this code, or not again".to_owned())
+            Error::Refused("the identity provider rejected the authorization code: it is invalid or already used".to_owned())
         };
         let tokens = tokens.map_err(Error::Unanswered)?.ok_or_else(spent)?;
-        let missing =
-            || Error::Unanswered(format!("{}: it gives no id_token for a code", issuer.name));
+        let missing = || {
+            Error::Unanswered(format!(
+                "{}: the authorization code exchange returned no id_token",
+                issuer.name
+            ))
+        };
         let shown = Shown {
             token: tokens["id_token"].as_str().ok_or_else(missing)?,
             access_token: tokens["access_token"].as_str(),
@@ -164,7 +168,7 @@ fn form(fields: &[(&str, &str)]) -> String {
     pairs.collect::<Vec<_>>().join("&")
 }
 
-/// Of the setting. Without `openid` a provider gives no token that says who has signed in.
+/// The scopes to request. They include `openid`, without which a provider returns no ID token.
 pub(super) fn scopes(setting: Option<&str>) -> String {
     let named = setting.unwrap_or("profile,email").split([',', ' ']);
     let more = named.filter(|scope| !matches!(*scope, "" | "openid"));

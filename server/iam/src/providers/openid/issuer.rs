@@ -1,7 +1,7 @@
-//! What providers publish about themselves, as one core has fetched it: who they are, and their keys.
+//! A per-core cache of the discovery documents and keys of OpenID providers.
 //!
-//! Whoever sends a token can have something fetched, so that happens now and then at most, whatever is sent; and those
-//! who come meanwhile wait for the same answer. A failed refresh keeps the cached keys.
+//! Any client can trigger a fetch by sending a token, so fetches are rate-limited, and concurrent
+//! requests wait for the same fetch. A failed refresh keeps the cached keys.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -138,7 +138,7 @@ impl Issuers {
         refresh.boxed_local()
     }
 
-    /// The tokens that the provider gives for a code; `None` where it does not take that.
+    /// Exchanges an authorization code for tokens; `None` if the provider rejects the code.
     pub(super) async fn redeem(
         &self,
         issuer: &Issuer,
@@ -157,21 +157,22 @@ impl Issuers {
             (StatusCode::OK, None) => Ok(Some(told)),
             (_, Some("invalid_grant" | "invalid_request")) => Ok(None),
             (status, _) => Err(format!(
-                "{}: it answers {status} to a code; check client_id and client_secret",
+                "{}: the authorization code exchange returned {status}; check client_id and \
+                 client_secret",
                 redacted(&at)
             )),
         }
     }
 
-    /// What the provider says of whoever has this access token.
+    /// Fetches the userinfo claims for an access token.
     pub(super) async fn userinfo(&self, issuer: &Issuer, token: &str) -> Result<Claims, String> {
-        let at = issuer.userinfo.clone().ok_or("it has no userinfo_endpoint")?;
+        let at = issuer.userinfo.clone().ok_or("the provider has no userinfo_endpoint")?;
         let bearer = HeaderValue::from_str(&format!("Bearer {token}"));
-        let mut bearer = bearer.map_err(|_| "the access token is no text for a header")?;
+        let mut bearer = bearer.map_err(|_| "the access token is not a valid header value")?;
         bearer.set_sensitive(true);
         match document(&self.runner, at, Some(bearer)).await? {
             Value::Object(claims) => Ok(claims),
-            _ => Err("its userinfo is no object".to_owned()),
+            _ => Err("the userinfo response is not a JSON object".to_owned()),
         }
     }
 }
@@ -214,7 +215,7 @@ async fn fetch(runner: Runner, at: Uri) -> Answer {
     let userinfo = named("userinfo_endpoint")?;
     let set = document(&runner, keys.clone(), None).await?;
     let mut keys =
-        Key::all(&set).ok_or_else(|| format!("{keys}: it is no set of JSON web keys"))?;
+        Key::all(&set).ok_or_else(|| format!("{keys}: the response is not a JSON web key set"))?;
     if !tenant::is_template(&name) {
         // No standard defines this member, so other providers may mean something else by it.
         keys.iter_mut().for_each(|key| key.issuer = None);
@@ -240,8 +241,7 @@ fn address(name: &str, text: &str, by: &Uri) -> Result<Uri, String> {
         Some(scheme) => *scheme == Scheme::HTTP && by.scheme() == Some(&Scheme::HTTP),
         None => false,
     };
-    let wrong =
-        || format!("{}: its {name} is no address that can be trusted: {text}", redacted(by));
+    let wrong = || format!("{}: its {name} is not a trusted URL: {text}", redacted(by));
     parsed.filter(is_good).ok_or_else(wrong)
 }
 
@@ -264,9 +264,10 @@ async fn document(runner: &Runner, at: Uri, bearer: Option<HeaderValue>) -> Resu
     let answer = runner(errand(&at, bearer)).await.map_err(|error| error.to_string())?;
     let at = redacted(&at);
     if answer.status != StatusCode::OK {
-        return Err(format!("{at}: it answers {}", answer.status));
+        return Err(format!("{at}: the provider returned {}", answer.status));
     }
-    serde_json::from_slice(&answer.body).map_err(|error| format!("{at}: it is no JSON: {error}"))
+    serde_json::from_slice(&answer.body)
+        .map_err(|error| format!("{at}: the response is not valid JSON: {error}"))
 }
 
 #[cfg(test)]

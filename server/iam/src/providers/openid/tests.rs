@@ -1,5 +1,5 @@
-//! Signatures of every algorithm that is taken, and tokens that nobody would write. Whole sign-ins stand with the
-//! token service.
+//! Tests of all supported signature algorithms and of malformed tokens. Complete sign-ins are
+//! tested with the STS API.
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
@@ -157,12 +157,12 @@ fn what_cannot_be_meant_is_refused() {
     for (pairs, cause) in [
         (&[url][..], "client_id"),
         (&[("CLIENT_ID", "a")], "config_url"),
-        (&[("CLIENT_ID", "a"), ("CONFIG_URL", "idp")], "no URL"),
+        (&[("CLIENT_ID", "a"), ("CONFIG_URL", "idp")], "not a valid URL"),
         (&[url, ("CLIENT_ID", "a"), ("ENABLE", "perhaps")], "perhaps"),
         (&[url, ("CLIENT_ID", "a"), other, ("CLIENT_ID_B", "b")], "role_policy"),
         (
             &[url, ("CLIENT_ID", "a"), other, ("CLIENT_ID_B", "a"), ("ROLE_POLICY_B", "p")],
-            "two of them",
+            "two providers use the client_id",
         ),
         (&[url, ("CLIENT_ID", "a"), ("ROLE_POLICY", "p"), ("CLAIM_NAME", "c")], "claim_name"),
     ] {

@@ -1,5 +1,5 @@
-//! JSON web tokens, as providers of OpenID Connect sign them. Nothing of what a token claims is read before a key of
-//! its provider has verified it.
+//! Verifies the JSON web tokens of OpenID providers. No claim is read before the signature has been
+//! verified with one of the provider's keys.
 
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{AlgorithmFamily, Validation};
@@ -14,10 +14,10 @@ const SKEW_SECONDS: f64 = 60.0;
 
 pub(super) type Claims = Map<String, Value>;
 
-/// Why nobody is let in by a token.
+/// Why a token is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum Doubt {
-    #[error("it is no JSON web token")]
+    #[error("it is not a valid JSON web token")]
     Malformed,
     #[error("it has more than {TOKEN_BYTES_MAX} bytes; have the provider put fewer claims into it")]
     TooLong,
@@ -26,21 +26,23 @@ pub(super) enum Doubt {
     )]
     Header,
     /// The provider may have made a new key since its keys were fetched.
-    #[error("no key of its provider has signed it")]
+    #[error("it is not signed by any of the provider's keys")]
     Signature,
-    #[error("another provider has made it")]
+    #[error("it was issued by another provider")]
     Issuer,
-    #[error("it was made for somebody else: neither aud nor azp is the client_id of this server")]
+    #[error(
+        "it was issued for another client: neither aud nor azp is the client_id of this server"
+    )]
     Audience,
     #[error("it has expired")]
     Expired,
-    #[error("it is not good yet")]
+    #[error("it is not valid yet")]
     Early,
     #[error("it lacks the claim sub")]
     Subject,
-    #[error("it is no token of somebody who signs in")]
+    #[error("it is a logout or event token, not a sign-in token")]
     Purpose,
-    #[error("its nonce is not that of this sign-in")]
+    #[error("its nonce does not match this sign-in")]
     Nonce,
 }
 
@@ -77,7 +79,7 @@ fn issuer_of<'a>(claims: &'a Claims, published: &str) -> Result<&'a str, Doubt> 
     text("iss").filter(|iss| tenant::has_issued(published, iss, text("tid"))).ok_or(Doubt::Issuer)
 }
 
-/// For whom a token has to be, and when.
+/// The values and the time that a token's claims are checked against.
 pub(super) struct Expected<'a> {
     pub(super) issuer: &'a str,
     pub(super) client_id: &'a str,

@@ -71,7 +71,7 @@ fn fill(world: &World) -> Vec<String> {
             keys.push(key);
         };
         refused(&answer, 507, "XMinioStorageFull");
-        assert!(answer.element("Message").contains("set 0"), "{}", answer.text());
+        assert!(answer.element("Message").contains("set 1"), "{}", answer.text());
     }
     keys
 }

@@ -117,7 +117,7 @@ fn outlast(
     fleet: &mut Fleet,
     (launch, target): (&Launch, &mut Server),
 ) -> Result<String> {
-    const WAITS: &str = "replication waits";
+    const WAITS: &str = "replication paused";
     target.kill()?;
     mc.job.up_and_down(100_000)?;
     mc.line(&format!("cp up {HERE}/owed"))?;

@@ -1,4 +1,4 @@
-//! What is there, as MinIO takes it.
+//! Exports all identities in the format that MinIO imports.
 
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{AccessKey, DirectoryEntry, Group, User};
@@ -81,8 +81,8 @@ pub(crate) async fn write(context: &Context<'_>) -> Result<Vec<u8>> {
     if without_directory > 0 {
         tracing::warn!(
             keys = without_directory,
-            "an export of identities leaves out access keys whose directory (LDAP) is switched off, removed or at \
-             another address; to have them, switch it on at the server_addr that it had, and export again"
+            "IAM export omits access keys whose LDAP directory is disabled, removed or at another \
+             address; to include them, enable LDAP with the previous server_addr and export again"
         );
     }
     context.aside(move || documents.write()).await

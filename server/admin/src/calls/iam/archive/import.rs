@@ -1,7 +1,7 @@
-//! What another server had, put beside what is here. Each item is taken or not by itself, and whoever sent it is
-//! told which were not, and why.
+//! Merges another server's IAM export into this deployment. Each item succeeds or fails on its own,
+//! and the response lists the failures with their reasons.
 //!
-//! Invariant: nobody may do more for something that was not taken, which may have held a denial.
+//! Invariant: a failed item, which may have contained a denial, never widens a user's permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -30,7 +30,7 @@ const ITEMS_AT_ONCE: usize = 64;
 /// A policy that denies everything. It stands for policies and groups whose names cannot be here.
 const NOT_IMPORTED: &str = "not-imported";
 
-/// What was done with each item, by madmin's names for their kinds.
+/// The outcome of each item, grouped by madmin's names for the item kinds.
 #[derive(Debug, Default)]
 struct Told {
     added: BTreeMap<&'static str, Vec<Value>>,
@@ -60,7 +60,7 @@ impl Told {
     }
 }
 
-/// What the documents say of one user, together.
+/// Everything that the archive contains about one user.
 #[derive(Default)]
 struct Person<'a> {
     entry: Option<&'a UserEntry>,
@@ -88,7 +88,8 @@ pub(crate) async fn read(context: &Context<'_>, archive: Vec<u8>) -> Result<Stri
         if unknown.iter().any(|name| documents.policies.contains_key(name)) {
             names.push(NOT_IMPORTED.to_owned());
         }
-        let message = format!("There are no policies {unknown:?}; it gets {names:?}.").into();
+        let message =
+            format!("The policies {unknown:?} do not exist; attaching only {names:?}.").into();
         told.note(kind, name, Value::Null, Err(Refusal { message, ..no_such_policy() }.into()))?;
         Ok(Some(names).filter(|names| !names.is_empty()))
     };
@@ -182,7 +183,8 @@ async fn put_policy(context: &Context<'_>, name: &str, document: &Json) -> Resul
     policies::keep_place(context, place, may_deny).await?;
     let does = if may_deny { "denies everything" } else { "allows nothing" };
     refusal.message = format!(
-        "{} Its holders get a policy {place} that {does}, unless one of that name was here.",
+        "{} Its users and groups get a placeholder policy {place} that {does}, unless a policy of \
+         that name already exists.",
         refusal.message
     )
     .into();
@@ -245,7 +247,8 @@ async fn put_person(context: &Context<'_>, name: &str, person: &Person<'_>) -> R
     };
     context.change(name, put).await?;
     let message = format!(
-        "A group of it was not taken: it is there, and denied everything by the policy {NOT_IMPORTED}."
+        "One of the user's groups was not imported. The user exists, but is denied everything by \
+         the policy {NOT_IMPORTED}."
     );
     match person.lacks_group {
         true => Err(Refusal { reason: Reason::NameInvalid, message: message.into() }.into()),
@@ -259,7 +262,7 @@ async fn guest_of(context: &Context<'_>, entry: &KeyEntry) -> Result<Option<Gues
         return Ok(None);
     };
     if context.identities.providers().await?.ldap.is_none() {
-        let remedy = "set up the directory of its owner first, and import again";
+        let remedy = "configure the parent user's LDAP directory, then import again";
         return Err(Refusal::because(Reason::DirectoryMissing, remedy).into());
     }
     still_known(context, &entry.parent, &claims.ldap_username).await.map(Some)

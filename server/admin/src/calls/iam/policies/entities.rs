@@ -1,4 +1,4 @@
-//! `mc admin policy entities`: who has which policies, asked by user, by group or by policy.
+//! Lists policy attachments by user, group or policy (`mc admin policy entities`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

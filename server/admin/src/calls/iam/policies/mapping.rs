@@ -1,4 +1,4 @@
-//! Which policies a user or a group has, be it one of the store or of a directory.
+//! Attaches and detaches the policies of local and LDAP users and groups.
 
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{DirectoryEntry, Group, User};
@@ -49,13 +49,13 @@ impl Wanted {
             (user, group) if group.is_empty() && !user.is_empty() => Holder::User(user),
             (user, group) if user.is_empty() && !group.is_empty() => Holder::Group(group),
             _ => {
-                let what = "exactly one of user and group is named";
+                let what = "specify exactly one of user and group";
                 return Err(Refusal::because(Reason::InvalidArgument, what));
             }
         };
         match self.policies.filter(|policies| !policies.is_empty()) {
             Some(policies) => Ok((holder, policies)),
-            None => Err(Refusal::because(Reason::InvalidArgument, "no policies are named")),
+            None => Err(Refusal::because(Reason::InvalidArgument, "no policies were specified")),
         }
     }
 }

@@ -1,6 +1,7 @@
-//! `mc idp ldap accesskey`: access keys of people whom a directory knows. Whoever has signed in makes its own; for others
-//! an administrator does, by the name that they sign in by. What a key may do is decided with the directory's groups as
-//! they were told last, and with the policies of the moment.
+//! Service accounts of LDAP users (`mc idp ldap accesskey`).
+//!
+//! A signed-in user creates their own; an administrator creates them for others by login name.
+//! Permissions come from the groups that the directory last reported and from the current policies.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +49,8 @@ pub(crate) async fn still_known(context: &Context<'_>, dn: &str, user: &str) -> 
     Ok(found.filter(|found| Some(&found.name) == dn.as_ref()).ok_or_else(unknown)?)
 }
 
-/// Who has left the directory, or a group there, gets nothing lasting by credentials that have not followed yet.
+/// Looks the user up again, so that stale credentials cannot create a lasting key for a user who
+/// has left the directory or a group.
 pub(super) async fn as_now(context: &Context<'_>, guest: Option<&Guest>) -> Result<Option<Guest>> {
     match guest {
         Some(Guest { name, source: Source::Ldap { user, .. }, .. }) => {

@@ -1,4 +1,4 @@
-//! What is told of access keys.
+//! Admin calls that list and describe access keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -108,10 +108,10 @@ pub(crate) async fn of_users(context: &Context<'_>) -> Result<String> {
 }
 
 pub(super) fn all_and_some() -> Refusal {
-    Refusal::because(Reason::InvalidRequest, "all users are asked for, and some by name")
+    Refusal::because(Reason::InvalidRequest, "specify either all users or named users, not both")
 }
 
-/// The keys of these users, as many as the list type asks for.
+/// The access keys of these users, filtered by the requested list type.
 pub(super) async fn keys_of(context: &Context<'_>, users: BTreeSet<String>) -> Result<String> {
     let (with_keys, with_temporary, with_empty) = match context.parameters.one("listType") {
         "users-only" => (false, false, true),

@@ -1,5 +1,5 @@
-//! `mc idp openid accesskey ls`: the access keys that people have made whom a provider of OpenID Connect knows. Nothing
-//! else is kept of these people, so who has no key is not told of.
+//! Lists the service accounts of OpenID users (`mc idp openid accesskey ls`). The list is built
+//! from the accounts, so it omits users who have none.
 
 use std::collections::BTreeMap;
 

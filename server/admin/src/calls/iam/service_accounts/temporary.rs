@@ -1,4 +1,4 @@
-//! Temporary access keys as administrators have them: which there are, and their end.
+//! Admin calls that list and revoke temporary credentials.
 
 use basalt_engine::seam::{Aside, Clock, Random, Runtime, Spawn};
 use basalt_iam::identity::{AccessKey, Session, Unchanged};
@@ -9,7 +9,7 @@ use basalt_wire::admin::error::{Reason, Refusal};
 use crate::calls::iam::users::no_such_user;
 use crate::calls::iam::{Context, Error, Result};
 
-/// Those that are `wanted`, by name, in the form in which other keys are told.
+/// The temporary keys that are `wanted`, by name, in the same form as service accounts.
 pub(super) async fn keys(
     context: &Context<'_>,
     wanted: impl Fn(&str, &Session) -> bool,
@@ -37,7 +37,7 @@ pub(crate) async fn revoke(context: &Context<'_>) -> Result<()> {
     context.asking.check_about(user, Action::RemoveServiceAccount)?;
     let is_whole = context.parameters.one("fullRevoke") == "true";
     if !is_whole || !context.parameters.one("tokenRevokeType").is_empty() {
-        let what = "temporary access keys have no types here: revoke all of them";
+        let what = "token types are not supported; revoke all temporary credentials of the user";
         return Err(Refusal::because(Reason::InvalidArgument, what).into());
     }
     match context.identities.revoke_temporary(user).await {
